@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_file_is_good_and_a_bad_one_is_named_with_its_line() {
+    fn valid_files_pass_and_errors_name_the_line() {
         let nothing = (String::new(), String::new());
         assert_eq!(
             report("[cluster]\nlayout = \"4+2\"\n", None).unwrap(),
@@ -215,10 +215,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let certs = CertsFolder::new(folder.path().join("certs"));
         certs.create_authority().unwrap();
-        let (drive, own) = (folder.path(), certs.add_machine("m1").unwrap());
+        let (drive, machine_folder) = (folder.path(), certs.add_machine("m1").unwrap());
         let errors = |node: &str, role| {
             let text = format!(
-                "cluster.data = {:?}\npeers.certs = {own:?}\n\
+                "cluster.data = {:?}\npeers.certs = {machine_folder:?}\n\
                  storage_node = {{ node = '{node}', drives = [{drive:?}] }}",
                 drive.join("new/data")
             );
@@ -233,10 +233,10 @@ mod tests {
             assert_eq!(errors("m1", role), "", "{role}");
         }
         assert!(errors("m2", Role::Cluster).contains("node/m1"));
-        std::fs::write(own.join("gateway-key.pem"), "no key").unwrap();
+        std::fs::write(machine_folder.join("gateway-key.pem"), "no key").unwrap();
         assert!(errors("m1", Role::Cluster).contains("gateway-key.pem"));
         assert_eq!(errors("m1", Role::StorageNode), "");
-        std::fs::remove_file(own.join("gateway-cert.pem")).unwrap();
+        std::fs::remove_file(machine_folder.join("gateway-cert.pem")).unwrap();
         assert!(errors("m1", Role::Cluster).contains("admin certs machine m1"));
     }
 }

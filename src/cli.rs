@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser};
-use clap::{Arg, Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, Args, Command as ClapCommand, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_admin_cli::command::{StoreCommand, TopicCommand};
 use holdfast_net::server::Network;
 use holdfast_types::{Layout, Region};
@@ -46,25 +46,25 @@ impl Cli {
     }
 
     /// The definition of all commands, with the examples for their help.
-    pub(crate) fn with_examples() -> Line {
+    pub(crate) fn with_examples() -> ClapCommand {
         examples::add(Self::command(), "holdfast")
     }
 }
 
-fn without_empty_variables(mut line: Line) -> Line {
+fn without_empty_variables(mut command: ClapCommand) -> ClapCommand {
     let is_empty = |name| std::env::var_os(name).is_some_and(|value| value.is_empty());
-    let empty = line
+    let empty = command
         .get_arguments()
         .filter(|arg| arg.get_env().is_some_and(is_empty));
     let empty: Vec<_> = empty.map(|arg| arg.get_id().clone()).collect();
     for id in empty {
-        line = line.mut_arg(id, |arg| arg.env(Resettable::Reset));
+        command = command.mut_arg(id, |arg| arg.env(Resettable::Reset));
     }
-    let below = line.get_subcommands().map(|it| it.get_name().to_owned());
-    for name in below.collect::<Vec<_>>() {
-        line = line.mut_subcommand(name, without_empty_variables);
+    let subcommands = command.get_subcommands().map(|it| it.get_name().to_owned());
+    for name in subcommands.collect::<Vec<_>>() {
+        command = command.mut_subcommand(name, without_empty_variables);
     }
-    line
+    command
 }
 
 /// Adds `switch()` to the attributes of an argument.
@@ -357,12 +357,12 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_sound() {
+    fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn serve_takes_its_flags_and_needs_none() {
+    fn serve_flags_are_parsed_and_optional() {
         let Command::Serve(args) = parse("holdfast serve").unwrap().command else {
             panic!("serve is serve");
         };
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_is_no_command() {
+    fn unknown_subcommands_are_rejected() {
         assert_eq!(
             refused("holdfast admin quorum"),
             ErrorKind::InvalidSubcommand
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn admin_flags_may_stand_anywhere() {
+    fn admin_flags_are_accepted_before_and_after_the_subcommand() {
         for line in [
             "holdfast admin --json --endpoint http://h:1 status",
             "holdfast admin status --json --endpoint http://h:1",
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_destination_is_not_the_signing_region() {
+    fn region_flag_of_a_subcommand_does_not_set_the_signing_region() {
         for (line, signing) in [
             ("snapshot create films v1 --region west", None),
             ("snapshot copy films v1 --region west", None),

@@ -102,5 +102,5 @@ fn announce(line: &str) {
     use std::io::Write as _;
     let mut output = std::io::stdout().lock();
     // A closed standard output must not stop the server.
-    let _nobody_reads = writeln!(output, "{line}").and_then(|()| output.flush());
+    let _ignored = writeln!(output, "{line}").and_then(|()| output.flush());
 }

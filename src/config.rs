@@ -215,8 +215,10 @@ impl AdminConfig {
         self,
         token_file: Option<OsString>,
     ) -> anyhow::Result<MetricsReaders> {
-        let set = token_file.filter(|set| !set.is_empty()).map(PathBuf::from);
-        let token_file = set.or(self.metrics_token_file);
+        let from_environment = token_file
+            .filter(|from_environment| !from_environment.is_empty())
+            .map(PathBuf::from);
+        let token_file = from_environment.or(self.metrics_token_file);
         if let Some(file) = &token_file {
             check_token_file(file)
                 .with_context(|| format!("can't use the metrics token in {}", file.display()))?;
@@ -301,8 +303,9 @@ impl Config {
             check_domain(domain).map_err(|reason| invalid("gateway", "domains", reason))?;
         }
         let websites = &self.gateway.website_domains;
-        let each = websites.iter().try_for_each(|domain| check_domain(domain));
-        each.and_then(|()| check_distinct(&self.gateway.domains, websites))
+        let checked_domains = websites.iter().try_for_each(|domain| check_domain(domain));
+        checked_domains
+            .and_then(|()| check_distinct(&self.gateway.domains, websites))
             .map_err(|reason| invalid("gateway", "website_domains", reason))?;
         public_url(&self.gateway.public_url)
             .map_err(|reason| invalid("gateway", "public_url", reason))?;
@@ -490,7 +493,7 @@ pub(crate) fn path_if_set(path: &Path) -> Option<PathBuf> {
 /// because earlier releases created one.
 pub(crate) fn expand_home(path: PathBuf) -> PathBuf {
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
-    let (Ok(below), Some(home)) = (path.strip_prefix("~"), home) else {
+    let (Ok(relative_path), Some(home)) = (path.strip_prefix("~"), home) else {
         return path;
     };
     if path.exists() {
@@ -498,11 +501,11 @@ pub(crate) fn expand_home(path: PathBuf) -> PathBuf {
             "holdfast: warning: using ./{0}, because the current folder has a folder named `~`. \
              Write ./{0} to silence this warning, or move that folder to {1}",
             path.display(),
-            Path::new(&home).join(below).display()
+            Path::new(&home).join(relative_path).display()
         );
         return path;
     }
-    Path::new(&home).join(below)
+    Path::new(&home).join(relative_path)
 }
 
 fn layout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Layout>, D::Error> {
@@ -547,7 +550,7 @@ mod tests {
     }
 
     /// Returns the valid names that the error for an unknown name lists.
-    pub(super) fn taken(text: &str) -> BTreeSet<String> {
+    pub(super) fn accepted_names(text: &str) -> BTreeSet<String> {
         let message = refused(text);
         let (_, expected) = message.split_once(", expected ").unwrap();
         let names = expected.split('`').skip(1).step_by(2);
@@ -573,9 +576,9 @@ mod tests {
         Config::parse(&all).unwrap();
         let written: toml::Table = toml::from_str(&all).unwrap();
         let names = |table: &toml::Table| table.keys().cloned().collect::<BTreeSet<_>>();
-        assert_eq!(names(&written), taken("[no-section]"));
+        assert_eq!(names(&written), accepted_names("[no-section]"));
         for (section, settings) in &written {
-            let known = taken(&format!("[{section}]\nno-setting = 1"));
+            let known = accepted_names(&format!("[{section}]\nno-setting = 1"));
             assert_eq!(names(settings.as_table().unwrap()), known, "{section}");
         }
     }
@@ -593,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_says_what_it_says() {
+    fn settings_of_all_common_sections_are_parsed() {
         let text = r#"
             [cluster]
             region = "eu-west-1"
@@ -625,7 +628,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line() {
+    fn errors_name_the_setting_and_its_line() {
         for (text, expected) in [
             (
                 "[cluster]\nlayuot = \"4+2\"",
@@ -717,7 +720,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_grace_is_warned_of_with_its_line() {
+    fn a_short_grace_period_gives_a_warning_with_its_line() {
         let (_, warnings) = Config::parse("[worker]\ngarbage_grace_seconds = 0").unwrap();
         assert_eq!(warnings.len(), 1);
         assert!(
@@ -728,7 +731,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_drives_as_fragments_are_enough() {
+    fn a_layout_needs_one_drive_per_fragment() {
         let layout = default_layout();
         assert!(check_drives(6, layout).is_ok());
         assert!(

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_is_read_or_refused() {
+    fn valid_filters_are_parsed_and_invalid_ones_rejected() {
         assert_eq!(
             filter(None).unwrap().to_string(),
             filter(Some(" ")).unwrap().to_string()

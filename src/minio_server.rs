@@ -69,14 +69,14 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let mut given = Variables::from_process();
     // A legacy store (one from `serve` or a release up to 0.20) keeps its folder, protocol and root
     // key, regardless of variables that only later releases read.
-    let (folders, mut used) = match args.folders(&given.for_legacy_store()) {
+    let (folders, mut used_variables) = match args.folders(&given.for_legacy_store()) {
         Ok(folders) if folders.is_legacy => (folders, given.for_legacy_store()),
         _ => {
             given = given.with_env_file()?;
             (args.folders(&given)?, given.clone().without_ignored())
         }
     };
-    let (listen, admin) = args.addresses(&used)?;
+    let (listen, admin) = args.addresses(&used_variables)?;
     let certs = certificates(args.certs_dir.as_deref(), &given);
     let config = Config::read_or_default(args.serve.config.as_deref())?;
     // The certificate files named by Holdfast's own variables or configuration file.
@@ -93,7 +93,10 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     }
 
     crate::logging::start()?;
-    given.warn_of_unused(&used, "see migrate.md for those that this store uses");
+    given.warn_of_unused(
+        &used_variables,
+        "see migrate.md for those that this store uses",
+    );
     if args.quiet {
         tracing::warn!(
             "ignoring --quiet, --json and --anonymous: set HOLDFAST_LOG and HOLDFAST_LOG_FORMAT"
@@ -102,7 +105,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     if args.no_compat {
         tracing::warn!("ignoring --no-compat: the ETag of an upload is its MD5");
     }
-    let takeover = find_volume(&folders, &given, &used)?;
+    let takeover = find_volume(&folders, &given, &used_variables)?;
     let volume_settings = takeover
         .as_ref()
         .map(|it| stored_settings::volume_settings(&it.volume));
@@ -111,8 +114,8 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let extra_certs = extra_certs.flat_map(certificates_in_subfolders).collect();
     let unused_certs = certs.filter(|_| tls.is_none());
     if !folders.is_legacy {
-        used = used.overriding(volume_settings);
-        used.refuse_untranslatable()?;
+        used_variables = used_variables.overriding(volume_settings);
+        used_variables.refuse_untranslatable()?;
     }
     if folders.is_new_store() {
         let mut given = folders.given.iter();
@@ -121,15 +124,15 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let mut findings = Vec::new();
     if folders.is_new_store() && args.serve.shared_disk != Some(true) {
         findings.extend(folders.check_mounts()?);
-        root_disk::refuse(&folders.given, &used)?;
+        root_disk::refuse(&folders.given, &used_variables)?;
     }
     (args.serve.listen, args.serve.admin_listen) = (Some(listen.main), Some(admin.main));
-    let mut settings = settings(args.serve, &folders, &used)?;
+    let mut settings = settings(args.serve, &folders, &used_variables)?;
     settings.tls = tls;
     sizing::derive_sizes(
         &mut settings,
         &folders,
-        &used,
+        &used_variables,
         takeover.as_ref().map(|it| &it.volume),
     )?;
     let subfolders = folders.subfolders();
@@ -138,12 +141,12 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         .map(|it| it.volume.buckets())
         .transpose()?
         .unwrap_or_default();
-    let others = subfolders
+    let non_minio_subfolders = subfolders
         .iter()
         .filter(|path| !minio_buckets.iter().any(|it| path.ends_with(it)));
     settings
         .buckets
-        .extend(others.filter_map(|it| bucket_for(it)));
+        .extend(non_minio_subfolders.filter_map(|it| bucket_for(it)));
     settings.buckets = buckets::names(&settings.buckets, &[])?;
     folders.create_drives()?;
     let server = MinioServer {
@@ -221,7 +224,7 @@ fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> 
     let named = named.or(needs_https.then(|| "/certs".into()));
     let is_named = named.is_some();
     let folder = named.or_else(|| Some(std::env::home_dir()?.join(".minio/certs")));
-    let files = folder.as_deref().map(pair_in);
+    let files = folder.as_deref().map(tls_files_in);
     let exists = |it: &TlsFiles| {
         needs_https
             || [&it.cert, &it.key]
@@ -231,7 +234,7 @@ fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> 
     files.filter(exists)
 }
 
-fn pair_in(folder: &Path) -> TlsFiles {
+fn tls_files_in(folder: &Path) -> TlsFiles {
     TlsFiles {
         cert: folder.join("public.crt"),
         key: folder.join("private.key"),
@@ -251,7 +254,7 @@ fn certificates_in_subfolders(main: &TlsFiles) -> Vec<TlsFiles> {
         let name = it.file_name();
         name != "CAs" && !name.as_encoded_bytes().starts_with(b"..") && it.path().is_dir()
     });
-    let mut pairs = Vec::from_iter(folders.map(|it| pair_in(&it.path())));
+    let mut pairs = Vec::from_iter(folders.map(|it| tls_files_in(&it.path())));
     pairs.retain(|it| it.cert.try_exists().unwrap_or(true));
     pairs.sort_by(|one, other| one.cert.cmp(&other.cert));
     pairs
@@ -259,11 +262,11 @@ fn certificates_in_subfolders(main: &TlsFiles) -> Vec<TlsFiles> {
 
 fn find_volume(
     folders: &Folders,
-    given: &Variables,
-    used: &Variables,
+    given_variables: &Variables,
+    used_variables: &Variables,
 ) -> anyhow::Result<Option<Takeover>> {
-    let unretired = Volume::unretired(&folders.given);
-    for folder in &unretired {
+    let left_after_release = Volume::unretired(&folders.given);
+    for folder in &left_after_release {
         tracing::warn!(
             "ignoring MinIO's files in {}, which the release of its volume did not reach: delete .minio.sys and the folders of buckets there",
             folder.display()
@@ -272,15 +275,15 @@ fn find_volume(
     if folders
         .given
         .iter()
-        .all(|it| !Volume::is_in(it) || unretired.contains(&it))
+        .all(|it| !Volume::is_in(it) || left_after_release.contains(&it))
     {
         return Ok(None);
     }
-    let kms_key = given.kms_key()?;
+    let kms_key = given_variables.kms_key()?;
     let takeover = Takeover {
         volume: Volume::open(&folders.given, kms_key.clone())?,
         kms_key,
-        root_user: used.root_key()?.map(|it| it.access_key),
+        root_user: used_variables.root_key()?.map(|it| it.access_key),
     };
     takeover.address()?;
     Ok(Some(takeover))

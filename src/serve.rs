@@ -50,27 +50,29 @@ pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
 
 /// Like [`run`], with settings that are already resolved. The second argument is the additional
 /// state of the command that replaces MinIO's server.
-pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyhow::Result<()> {
-    run_server(serve(settings, server))
+pub(crate) fn run_with(settings: Settings, minio: Option<MinioServer>) -> anyhow::Result<()> {
+    run_server(serve(settings, minio))
 }
 
 /// Sets up the process and its runtime, and runs the server's future to completion.
-pub(crate) fn run_server(server: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(crate) fn run_server(
+    server_future: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     process::prepare()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("holdfast")
         .build()
         .context("can't start the runtime")?;
-    let served = block_on(&runtime, server);
+    let served = block_on(&runtime, server_future);
     // Blocked I/O on a hung drive must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(5));
     served
 }
 
-async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyhow::Result<()> {
+async fn serve(mut settings: Settings, mut minio: Option<MinioServer>) -> anyhow::Result<()> {
     let stop = stop::on_signals()?;
-    settings.server_folders = server
+    settings.server_folders = minio
         .iter()
         .flat_map(MinioServer::folders)
         .cloned()
@@ -83,7 +85,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         root_key::check_key_location(&settings)?;
     }
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
-    let extra_certs = server.iter().flat_map(|it| it.extra_certs.clone());
+    let extra_certs = minio.iter().flat_map(|it| it.extra_certs.clone());
     let https = https.with_more(extra_certs.collect());
     let tls = https.tls();
     // Bind first, so that a port conflict does not leave a partly created store behind.
@@ -94,26 +96,31 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         admin: admin_listener.local_addr()?,
     };
 
-    let more = server.as_ref().map(|it| it.extra_addresses.clone());
-    let [more_s3, more_admin] = more.unwrap_or_default();
-    let s3_listener = bind_additional(s3_listener, more_s3, addresses.s3.port()).await;
-    let admin_listener = bind_additional(admin_listener, more_admin, addresses.admin.port()).await;
+    let extra_addresses = minio.as_ref().map(|it| it.extra_addresses.clone());
+    let [extra_s3_addresses, extra_admin_addresses] = extra_addresses.unwrap_or_default();
+    let s3_listener = bind_additional(s3_listener, extra_s3_addresses, addresses.s3.port()).await;
+    let admin_listener = bind_additional(
+        admin_listener,
+        extra_admin_addresses,
+        addresses.admin.port(),
+    )
+    .await;
 
     let mut prepared = prepare(&settings, environment_key).await?;
     let database_lock = prepared.database_lock.take();
     if let Some(database_lock) = &database_lock {
         stop::when_cancelled(database_lock.lost(), &stop);
     }
-    if let Some(server) = &mut server {
+    if let Some(minio) = &mut minio {
         let applied =
-            Box::pin(server.apply_stored_settings(&prepared.metadata, &mut settings)).await;
+            Box::pin(minio.apply_stored_settings(&prepared.metadata, &mut settings)).await;
         if applied.is_err() {
             prepared.metadata.close().await;
             return applied;
         }
     }
     let mut banner = Banner::new(&prepared, &settings, addresses).await;
-    banner.replaces_minio = server.is_some();
+    banner.replaces_minio = minio.is_some();
     let (metadata, root) = (prepared.metadata.clone(), prepared.root.pair.clone());
     let root_key_finding = root_key::finding(&prepared, &settings);
     let store = SingleServer::start(prepared, &settings, https, &stop).await?;
@@ -123,8 +130,8 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         .startup_findings
         .lock()
         .extend(root_key_finding);
-    if let Some(server) = &mut server {
-        match Box::pin(server.start(store.admin(), &root)).await {
+    if let Some(minio) = &mut minio {
+        match Box::pin(minio.start(store.admin(), &root)).await {
             Ok(lines) => banner.minio_volume = lines,
             Err(error) => {
                 drop(metadata);
@@ -136,7 +143,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     store.admin().wait_for_census().await;
     banner.protection_view = store.admin().default_promise().await;
     banner.print(&buckets::create_missing(&metadata, &settings).await);
-    let folder_watch = server.map(|it| it.watch_folders(metadata.clone(), settings.clone()));
+    let folder_watch = minio.map(|it| it.watch_folders(metadata.clone(), settings.clone()));
     drop((quiet, metadata));
 
     let renewal_task = tls.clone().map(|tls| tokio::spawn(tls.watch()));
@@ -276,10 +283,10 @@ impl SingleServer {
         drop((self.alerts, self.tasks));
         self.roles.gateway.save_usage().await;
         self.roles.stop().await;
-        let marker_result = self.node.stop().await;
+        let node_result = self.node.stop().await;
         self.metadata.close().await;
         drop((self.run, self.data));
-        marker_result
+        node_result
     }
 }
 

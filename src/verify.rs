@@ -79,8 +79,10 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
     };
     let watch = Watch::new();
     let progress = show_progress(watch.clone(), args.json);
-    let never = CancellationToken::new();
-    let report = verifier.run(args.depth.depth(), &watch, &never).await;
+    let never_cancelled = CancellationToken::new();
+    let report = verifier
+        .run(args.depth.depth(), &watch, &never_cancelled)
+        .await;
     progress.stop();
     opened.metadata.close().await;
     drop(opened.data);
@@ -89,11 +91,11 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
 
 fn show_progress(watch: Watch, json: bool) -> Progress {
     Progress::poll(json, move || {
-        let now = watch.read();
-        let found = (now.broken, now.degraded);
+        let status = watch.read();
+        let found = (status.broken, status.degraded);
         position(
-            now.phase.words(),
-            (now.done, now.total, now.is_total_estimated),
+            status.phase.words(),
+            (status.done, status.total, status.is_total_estimated),
             found,
         )
     })

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_filter_takes_numbers_and_classes() {
+    fn status_filter_matches_codes_and_wildcards() {
         let patterns = status_patterns("403, 5XX").unwrap();
         let selected = |status| patterns.iter().any(|it| matches(it, status));
         assert_eq!(

@@ -154,14 +154,14 @@ impl Catalog {
         if let Some(import) = self.metadata.imports(Some(bucket.id)).await?.pop() {
             usage = with_uncopied_objects(usage, &import);
         }
-        let counted = if bucket.quota.is_none() {
+        let quota_usage = if bucket.quota.is_none() {
             None
         } else {
             Some(self.metadata.bucket_quota_usage(bucket.id).await?)
         };
-        let of = RateLimited::Bucket;
-        let limit = self.metadata.rate_limit(of, &bucket.name).await?;
-        let rate_refused = self.rate_refused(of, &bucket.name);
+        let limit_kind = RateLimited::Bucket;
+        let limit = self.metadata.rate_limit(limit_kind, &bucket.name).await?;
+        let rate_refused = self.rate_refused(limit_kind, &bucket.name);
         let context = self.metadata.request_context(None, Some(&bucket.name));
         let context = context.await?.bucket;
         let access = context.as_ref().map(|context| &context.access);
@@ -174,7 +174,7 @@ impl Catalog {
             rate_limit: rate_limit_view(limit),
             rate_refused,
             quota: quota_view(bucket.quota),
-            counted: counted.map(usage_view),
+            counted: quota_usage.map(usage_view),
             switches: switches::read(self, &bucket).await?,
             name: bucket.name,
             created_ms: bucket.created_ms,
@@ -193,9 +193,9 @@ pub(crate) fn with_uncopied_objects(usage: Usage, import: &Import) -> Usage {
     if job.phase.is_detached() || job.was_copied {
         return usage;
     }
-    let combine = |own: u64, theirs: u64| match is_served_in_place(import) {
-        true => own + theirs,
-        false => own.max(theirs),
+    let combine = |local_total: u64, source_total: u64| match is_served_in_place(import) {
+        true => local_total + source_total,
+        false => local_total.max(source_total),
     };
     Usage {
         versions: combine(usage.versions, job.total_versions),

@@ -44,9 +44,9 @@ async fn confine(admin: &Admin, call: &Call<api::SetBucketRegions>) -> Reply<Don
             return Err(AdminError::not_found(format!("there is no region {name}")));
         }
     }
-    let to = regions.iter().map(|name| parse_region(name));
-    let to = to.collect::<Result<Vec<Region>, _>>()?;
-    match admin.metadata.confine_bucket(bucket, to).await {
+    let allowed_regions = regions.iter().map(|name| parse_region(name));
+    let allowed_regions = allowed_regions.collect::<Result<Vec<Region>, _>>()?;
+    match admin.metadata.confine_bucket(bucket, allowed_regions).await {
         Err(MetadataError::BucketNotEmpty) => Err(AdminError::conflict(format!(
             "bucket {bucket} has objects or open uploads, which may have data in other regions: confine a new \
              bucket, and copy the objects there"
@@ -70,21 +70,23 @@ async fn list(admin: &Admin, _: &Call<api::ListRegions>) -> Reply<RegionsView> {
     let (names, down) = (admin.regions().await?, admin.metadata.regions_down().await?);
     let records = admin.metadata.drive_records().await?;
     let policies = admin.metadata.policies().await?;
-    let seen = admin.drives_of_all_regions();
+    let observed_drives = admin.drives_of_all_regions();
     let view = |name: Region| {
         let drives = records.iter().filter(|record| {
             let drive = record.drive.as_ref();
             record.duty != DriveDuty::Removed && drive.is_some_and(|drive| drive.region == name)
         });
-        let copies_there = policies.iter().filter(|policy| policy.names(&name));
+        let policies_for_region = policies.iter().filter(|policy| policy.names(&name));
         RegionView {
             down_since_ms: down.iter().find(|it| it.0 == name).map(|it| it.1),
             is_first: name == admin.facts.first_region,
-            state: RegionState::of(&name, &seen),
+            state: RegionState::of(&name, &observed_drives),
             nodes: folders_by_node(drives.clone()),
             drive_classes: classes_by_node(drives.clone()),
             drives: drives.count() as u64,
-            policies: copies_there.map(|policy| policy.name.clone()).collect(),
+            policies: policies_for_region
+                .map(|policy| policy.name.clone())
+                .collect(),
             name: name.to_string(),
         }
     };
@@ -138,9 +140,9 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
             "there is a policy named {name}, so a LocationConstraint would be ambiguous: choose another name"
         )));
     }
-    for seen in admin.metadata.processes().await? {
-        let process = &seen.process;
-        if seen.may_serve() && process.version != admin.facts.version {
+    for heartbeat in admin.metadata.processes().await? {
+        let process = &heartbeat.process;
+        if heartbeat.may_serve() && process.version != admin.facts.version {
             return Err(AdminError::conflict(format!(
                 "{} runs {}, and this worker {}: finish upgrading all gateways and workers first",
                 process.name, process.version, admin.facts.version
@@ -207,13 +209,14 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     check_not_a_destination(admin, &region).await?;
     let mut processes = admin.metadata.processes().await?;
     let first_region = &admin.facts.first_region;
-    processes.retain(|seen| *seen.process.region.as_ref().unwrap_or(first_region) == region);
-    if let Some(seen) = processes.iter().find(|seen| seen.may_serve()) {
+    processes
+        .retain(|heartbeat| *heartbeat.process.region.as_ref().unwrap_or(first_region) == region);
+    if let Some(heartbeat) = processes.iter().find(|heartbeat| heartbeat.may_serve()) {
         return Err(AdminError::conflict(format!(
             "{} of region {name} was alive {} s ago: a region can be forgotten only after all its processes \
              have been silent for a minute",
-            seen.process.name,
-            seen.seen_ms_ago / 1000
+            heartbeat.process.name,
+            heartbeat.seen_ms_ago / 1000
         )));
     }
     for (node, view) in nodes.store.nodes() {
@@ -239,8 +242,8 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         admin.metadata.save_loss_snapshots(&region).await?;
         remove_drives(admin, &region).await?;
         // Remove the region's processes, or the status would report them as offline for a day.
-        for seen in &processes {
-            admin.metadata.leave(seen.process.id).await?;
+        for heartbeat in &processes {
+            admin.metadata.leave(heartbeat.process.id).await?;
         }
         // Clear the declaration that the region is down, so that a later region of this name does
         // not start as down.
@@ -325,10 +328,10 @@ async fn remove_drives(admin: &Admin, region: &Region) -> Result<(), AdminError>
         let Some(drive) = record.drive.filter(|drive| drive.region == *region) else {
             continue;
         };
-        let from = [DriveDuty::InUse, DriveDuty::Draining];
+        let current_duties = [DriveDuty::InUse, DriveDuty::Draining];
         let metadata = &admin.metadata;
         metadata
-            .set_drive_duty(drive.id, &from, DriveDuty::Removed)
+            .set_drive_duty(drive.id, &current_duties, DriveDuty::Removed)
             .await?;
         nodes.insert(drive.node);
     }

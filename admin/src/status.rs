@@ -95,10 +95,10 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     let lost_versions = admin.metadata.count_lost_versions().await?;
     let online = drives.iter().filter(|it| it.state == DriveState::Online);
     let old_copies = facts.old_copies();
-    let mut in_place = admin.metadata.imports(None).await?;
-    in_place.retain(is_served_in_place);
-    let stop = facts.database.as_ref().and_then(write_stop);
-    let readiness = with_write_stop(admin.readiness().await, stop);
+    let mut in_place_imports = admin.metadata.imports(None).await?;
+    in_place_imports.retain(is_served_in_place);
+    let write_stop_reason = facts.database.as_ref().and_then(write_stop);
+    let readiness = with_write_stop(admin.readiness().await, write_stop_reason);
     let readiness = with_request_failures(readiness, &findings, &facts.region);
     let mut status = StatusView {
         drive_count: DriveCount {
@@ -147,7 +147,11 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         space_forecast: admin.space_history.forecast(&admin.drives.drives()),
         room: admin.room().await?,
         buckets: totals.buckets,
-        objects: usage_view(in_place.iter().fold(totals.usage, with_uncopied_objects)),
+        objects: usage_view(
+            in_place_imports
+                .iter()
+                .fold(totals.usage, with_uncopied_objects),
+        ),
         open_uploads: totals.open_uploads,
         at_risk: admin.current_risk().as_ref().map(risk_view),
         lost_versions,

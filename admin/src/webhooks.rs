@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_webhook_that_could_not_work_is_refused_at_once() {
+    fn invalid_names_tokens_and_urls_are_rejected() {
         let good = CreateWebhook {
             name: "hook".to_owned(),
             url: "https://events.example/hook".to_owned(),

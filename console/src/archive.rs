@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_entry_leaves_its_folder() {
+    fn entry_names_cannot_escape_the_folder() {
         for (path, expected) in [
             ("a/b 12:00.txt", "a/b 12:00.txt"),
             ("../../etc/passwd", "_/_/etc/passwd"),

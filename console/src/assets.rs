@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_script_turns_text_into_markup() {
+    fn no_script_uses_an_html_injection_sink() {
         for (name, content) in FILES {
             for sink in [
                 "innerHTML",

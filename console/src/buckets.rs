@@ -134,17 +134,17 @@ impl Console {
     async fn candidates(
         &self,
         identity: &Identity,
-        wanted: &str,
+        name_prefix: &str,
     ) -> Reply<BTreeSet<(String, String)>> {
-        /// Maximum matches per pattern. The user can find further buckets with a longer `wanted`.
+        /// Maximum matches per pattern. The user can find further buckets with a longer `name_prefix`.
         const MAX_MATCHES: usize = 1000;
         let mut candidates = BTreeSet::new();
         for named in resource_prefixes(identity) {
             match named {
                 ResourcePrefix::Folder(bucket, prefix) => drop(candidates.insert((bucket, prefix))),
                 ResourcePrefix::Buckets(start) => {
-                    let start = if wanted.starts_with(&start) {
-                        wanted
+                    let start = if name_prefix.starts_with(&start) {
+                        name_prefix
                     } else {
                         &start
                     };
@@ -161,7 +161,7 @@ impl Console {
                 }
             }
         }
-        candidates.retain(|(bucket, _)| bucket.starts_with(wanted));
+        candidates.retain(|(bucket, _)| bucket.starts_with(name_prefix));
         Ok(candidates)
     }
 }
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resource_names_a_folder_or_some_buckets() {
+    fn resource_patterns_parse_to_a_folder_or_a_bucket_prefix() {
         let folder = |bucket: &str, prefix: &str| {
             Some(ResourcePrefix::Folder(bucket.to_owned(), prefix.to_owned()))
         };

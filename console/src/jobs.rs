@@ -366,16 +366,16 @@ impl Console {
         if object.modified_ms > as_of_ms {
             return Ok(false);
         }
-        let mut plain = s3_head(Method::DELETE, bucket, &object.key, &[])?;
-        plain
+        let mut unconditional = s3_head(Method::DELETE, bucket, &object.key, &[])?;
+        unconditional
             .extensions
             .insert(WrittenBy(Timestamp::from_ms(as_of_ms)));
-        let mut conditional = plain.clone();
+        let mut conditional = unconditional.clone();
         let etag = HeaderValue::try_from(&object.etag).map_err(ConsoleError::internal)?;
         conditional.headers.insert(IF_MATCH, etag);
         let result = match self.call_s3(user, conditional).await.map(drop) {
             Err(error) if error.status == StatusCode::FORBIDDEN => {
-                self.call_s3(user, plain).await.map(drop)
+                self.call_s3(user, unconditional).await.map(drop)
             }
             result => result,
         };

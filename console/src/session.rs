@@ -95,12 +95,12 @@ impl Console {
             .user(&record.owner, Some(&seed(token)), request.client)
             .await?;
         let user = user
-            .filter(|user| record.detail == proof(token, user))
+            .filter(|user| record.detail == secret_binding(token, user))
             .ok_or_else(session_ended)?;
         // Another tab may have signed in with another key since this page was loaded.
         if request
             .header("x-holdfast-key")
-            .is_some_and(|shown| shown != hex::encode(user.access_key()))
+            .is_some_and(|page_key| page_key != hex::encode(user.access_key()))
         {
             return Err(session_ended());
         }
@@ -116,10 +116,10 @@ impl Console {
     /// sessions before other records. So either that rewrite fails and the record is removed here,
     /// or the revocation finds the new record.
     pub(crate) async fn add_record(&self, session: &Session, record: &ConsoleRecord) -> Reply<()> {
-        let (metadata, own) = (self.metadata(), &session.record);
+        let (metadata, session_record) = (self.metadata(), &session.record);
         metadata.add_console_record(record.clone()).await?;
         if !metadata
-            .update_console_record(own, own.detail.clone())
+            .update_console_record(session_record, session_record.detail.clone())
             .await?
         {
             metadata.remove_console_record(record).await?;
@@ -161,7 +161,7 @@ impl Console {
             id: hash(&[&token]),
             owner: user.access_key().to_owned(),
             expires_ms: self.metadata().now_ms() + u64::from(SESSION_SECONDS) * 1000,
-            detail: proof(&token, &user),
+            detail: secret_binding(&token, &user),
         };
         self.metadata().add_console_record(record.clone()).await?;
         tracing::info!(access_key = user.access_key(), client = %user.client.address.ip(), "signed in to the console");
@@ -185,13 +185,13 @@ impl Console {
     pub(crate) async fn sign_out(&self, session: &Session) -> Reply {
         let identity = &session.user.key.identity;
         if identity.session.is_some() {
-            let own = SessionFilter {
+            let filter = SessionFilter {
                 account: identity.account.id,
                 access_key: Some(identity.access_key_id.clone()),
                 role_id: None,
                 subject: None,
             };
-            self.metadata().revoke_sessions(own).await?;
+            self.metadata().revoke_sessions(filter).await?;
         }
         self.metadata()
             .remove_console_record(&session.record)
@@ -226,10 +226,10 @@ impl Console {
         // Pasted secrets often end with whitespace.
         let given = [hash(&[secret]), hash(&[secret.trim()])];
         let has_secret = |user: &User| {
-            let own = hash(&[&user.secret]);
+            let expected = hash(&[&user.secret]);
             given
                 .iter()
-                .any(|it| it.as_bytes().ct_eq(own.as_bytes()).into())
+                .any(|it| it.as_bytes().ct_eq(expected.as_bytes()).into())
         };
         let user = self
             .user(access_key, None, request.client)
@@ -321,7 +321,7 @@ fn seed(token: &str) -> String {
 
 /// Returns a hash that is stored with a session, and binds it to the key's secret. A key can be
 /// recreated with the same id and a different secret, which must end its sessions.
-fn proof(token: &str, user: &User) -> String {
+fn secret_binding(token: &str, user: &User) -> String {
     hash(&[token, &user.secret])
 }
 

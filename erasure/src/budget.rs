@@ -397,10 +397,10 @@ impl Queue {
     /// Evicts the newest request of the sharer with the most waiters, if it has at least two more
     /// than `sharer`. Returns whether a request was evicted.
     fn evict_for(&mut self, sharer: Sharer) -> bool {
-        let own = self.sharers.get(&sharer).map_or(0, |it| it.waiting.len());
+        let own_waiters = self.sharers.get(&sharer).map_or(0, |it| it.waiting.len());
         let longest = self.sharers.values_mut().max_by_key(|it| it.waiting.len());
         let evicted = longest
-            .filter(|longest| longest.waiting.len() > own + 1)
+            .filter(|longest| longest.waiting.len() > own_waiters + 1)
             .and_then(|longest| {
                 let newest = longest
                     .waiting
@@ -491,7 +491,7 @@ mod tests {
     const OTHER: Sharer = Sharer(2);
 
     #[tokio::test]
-    async fn what_is_spare_leaves_half_free_and_is_not_taken_from_who_waits() {
+    async fn take_spare_leaves_half_free_and_fails_while_a_request_waits() {
         let budget = Budget::new(8 * UNIT_BYTES);
         let _held = budget.acquire(UNIT_BYTES, ONE).await.unwrap();
         assert!(budget.take_spare(4 * UNIT_BYTES, ONE).is_none());
@@ -505,9 +505,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_too_long_is_told() {
+    async fn acquire_fails_with_busy_after_the_maximum_wait() {
         let budget = Budget::new(3 * UNIT_BYTES);
-        let held_units = budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap();
+        let held_share = budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap();
         assert_eq!(budget.used_bytes(), 2 * UNIT_BYTES);
         let start = tokio::time::Instant::now();
         let busy = budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap_err();
@@ -518,7 +518,7 @@ mod tests {
             }
         );
         assert_eq!(start.elapsed(), MAX_WAIT);
-        drop(held_units);
+        drop(held_share);
         drop(budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap());
         assert_eq!(budget.used_bytes(), 0);
     }
@@ -526,7 +526,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_queue_is_bounded_and_a_cancelled_waiter_leaves_it() {
         let budget = Arc::new(Budget::new(UNIT_BYTES));
-        let held_units = budget.acquire(1, ONE).await.unwrap();
+        let held_share = budget.acquire(1, ONE).await.unwrap();
         let waiters: Vec<_> = (0..MAX_WAITING)
             .map(|_| {
                 let budget = Arc::clone(&budget);
@@ -544,7 +544,7 @@ mod tests {
             assert!(waiter.await.unwrap_err().is_cancelled());
         }
         assert!(!budget.has_waiters());
-        drop(held_units);
+        drop(held_share);
         assert!(budget.acquire(1, ONE).await.is_ok());
     }
 
@@ -575,11 +575,11 @@ mod tests {
 
     /// One client queues more requests than the budget can serve, and another client queues one.
     #[tokio::test(start_paused = true)]
-    async fn who_holds_least_is_served_first() {
+    async fn the_sharer_with_the_least_memory_is_served_first() {
         let budget = Arc::new(Budget::new(4 * UNIT_BYTES));
         let (served, mut serves) = tokio::sync::mpsc::unbounded_channel();
         let first = budget.acquire(4 * UNIT_BYTES, ONE).await.unwrap();
-        let ask = |sharer: Sharer| {
+        let spawn_request = |sharer: Sharer| {
             let (budget, served) = (Arc::clone(&budget), served.clone());
             tokio::spawn(async move {
                 let share = budget.acquire(2 * UNIT_BYTES, sharer).await.unwrap();
@@ -588,9 +588,9 @@ mod tests {
                 drop(share);
             })
         };
-        let greedy: Vec<_> = (0..6).map(|_| ask(ONE)).collect();
+        let greedy: Vec<_> = (0..6).map(|_| spawn_request(ONE)).collect();
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let modest = ask(OTHER);
+        let modest = spawn_request(OTHER);
         tokio::time::sleep(Duration::from_millis(1)).await;
         drop(first);
         modest.await.unwrap();
@@ -612,9 +612,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_most_waiting_gives_way_in_a_full_queue() {
+    async fn a_full_queue_evicts_from_the_sharer_with_the_most_waiters() {
         let budget = Arc::new(Budget::new(UNIT_BYTES));
-        let held_units = budget.acquire(1, ONE).await.unwrap();
+        let held_share = budget.acquire(1, ONE).await.unwrap();
         let crowd: Vec<_> = (0..MAX_WAITING)
             .map(|_| {
                 let budget = Arc::clone(&budget);
@@ -632,7 +632,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert!(!other.is_finished());
-        drop(held_units);
+        drop(held_share);
         other.await.unwrap().expect("it has its turn");
         let mut refused = 0;
         for one in crowd {
@@ -644,7 +644,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_begun_request_is_neither_refused_nor_displaced_in_a_full_queue() {
         let budget = Arc::new(Budget::new(UNIT_BYTES));
-        let held_units = budget.acquire(1, ONE).await.unwrap();
+        let held_share = budget.acquire(1, ONE).await.unwrap();
         let begun: Vec<_> = (0..MAX_WAITING + 10)
             .map(|_| {
                 let budget = Arc::clone(&budget);
@@ -656,7 +656,7 @@ mod tests {
         assert!(budget.acquire(1, OTHER).await.is_err());
         tokio::time::sleep(2 * MAX_WAIT).await;
         assert!(budget.is_exhausted());
-        drop(held_units);
+        drop(held_share);
         for one in begun {
             one.await.unwrap().unwrap();
         }
@@ -666,13 +666,13 @@ mod tests {
     #[tokio::test]
     async fn a_sharer_at_its_limit_waits_and_delays_no_other() {
         let budget = Budget::with_limit_per_sharer(8 * UNIT_BYTES, 4 * UNIT_BYTES);
-        let mut held_units = budget.acquire(1 << 40, ONE).await.unwrap();
+        let mut held_share = budget.acquire(1 << 40, ONE).await.unwrap();
         let mut waiting = Box::pin(budget.acquire(3 * UNIT_BYTES, ONE));
         assert!(futures::poll!(&mut waiting).is_pending());
         let mut other = budget.try_acquire(4 * UNIT_BYTES, OTHER).unwrap();
         assert!(budget.try_acquire(1, Sharer(3)).is_err());
         other.resize(9 * UNIT_BYTES);
-        held_units.resize(1);
+        held_share.resize(1);
         assert!(futures::poll!(&mut waiting).is_pending());
         drop(other);
         let _served = waiting.await.unwrap();
@@ -681,7 +681,7 @@ mod tests {
 
     /// Cancels requests at random moments, including between the grant of a share and its claim.
     #[tokio::test(start_paused = true)]
-    async fn whatever_is_cancelled_nothing_is_lost() {
+    async fn cancelled_requests_leak_no_memory() {
         use rand::rngs::StdRng;
         use rand::{RngExt, SeedableRng};
         let mut random = StdRng::seed_from_u64(1);
@@ -690,15 +690,18 @@ mod tests {
         for _ in 0..500 {
             let sharer = Sharer(random.random_range(0..5));
             let bytes = random.random_range(1..14) * UNIT_BYTES;
-            let held_units = Duration::from_millis(random.random_range(0..20));
-            let patience = Duration::from_millis(random.random_range(0..200));
+            let hold_time = Duration::from_millis(random.random_range(0..20));
+            let cancel_after = Duration::from_millis(random.random_range(0..200));
             let budget = Arc::clone(&budget);
-            tasks.push(tokio::spawn(tokio::time::timeout(patience, async move {
-                let share = budget.acquire(bytes, sharer).await;
-                assert!(budget.used_bytes() <= 10 * UNIT_BYTES);
-                tokio::time::sleep(held_units).await;
-                drop(share);
-            })));
+            tasks.push(tokio::spawn(tokio::time::timeout(
+                cancel_after,
+                async move {
+                    let share = budget.acquire(bytes, sharer).await;
+                    assert!(budget.used_bytes() <= 10 * UNIT_BYTES);
+                    tokio::time::sleep(hold_time).await;
+                    drop(share);
+                },
+            )));
             if random.random_range(0..3) == 0 {
                 tokio::time::sleep(Duration::from_millis(random.random_range(0..10))).await;
             }

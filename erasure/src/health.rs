@@ -160,13 +160,13 @@ impl Health {
 
     fn change(&self, drive: DriveId, access: Access, change: impl FnOnce(&mut DriveHealth)) {
         let mut drives = self.drives.lock().expect(NO_PANIC);
-        let unknown = DriveHealth {
+        let initial = DriveHealth {
             late: 0,
             last_late: None,
             suspect_until: None,
             next: SUSPECT_BACKOFF.first,
         };
-        change(drives.entry((drive, access)).or_insert(unknown));
+        change(drives.entry((drive, access)).or_insert(initial));
     }
 }
 
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_drive_is_spared_for_a_while_then_longer() {
+    async fn the_suspect_period_doubles_with_each_failure() {
         let health = Health::default();
         let drive = DriveId::generate();
         assert!(!health.is_suspect(drive, Access::Read));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_late_answer_is_chance() {
+    async fn only_repeated_late_responses_make_a_drive_suspect() {
         let health = Health::default();
         let drive = DriveId::generate();
         for _ in 1..LATE_LIMIT {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_follows_the_many_and_not_the_slow_one() {
+    fn the_hedge_delay_follows_the_median_and_ignores_one_slow_drive() {
         let health = Health::default();
         assert_eq!(health.hedge_after(), HEDGE_INITIAL);
         let [fast, slow] = [10, 400].map(Duration::from_millis);

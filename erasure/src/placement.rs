@@ -118,8 +118,8 @@ pub(crate) fn place(
     avoid: impl Fn(DriveId) -> bool,
     rng: &mut impl Rng,
 ) -> Result<Plan, TooFewDrives> {
-    place_by(drives, request, avoid, &mut |drives, among| {
-        weighted(drives, among, rng)
+    place_by(drives, request, avoid, &mut |drives, positions| {
+        weighted(drives, positions, rng)
     })
 }
 
@@ -269,9 +269,9 @@ pub(crate) fn pick<'a>(
             Order::ByZone => (used[zone], used[node]),
             Order::ByNode => (used[node], used[zone]),
         };
-        let least = rest_sites.iter().map(load).min();
+        let min_load = rest_sites.iter().map(load).min();
         let least_used: Vec<usize> = (0..rest.len())
-            .filter(|&at| Some(load(&rest_sites[at])) == least)
+            .filter(|&at| Some(load(&rest_sites[at])) == min_load)
             .collect();
         let at = choose(&rest, &prefer_undamaged(&rest, least_used));
         for domain in rest_sites.swap_remove(at) {
@@ -282,12 +282,12 @@ pub(crate) fn pick<'a>(
     picked
 }
 
-/// Removes the positions of damaged drives from `among`, unless all are damaged.
-pub(crate) fn prefer_undamaged(drives: &[&Drive], mut among: Vec<usize>) -> Vec<usize> {
-    if among.iter().any(|&at| !drives[at].is_damaged()) {
-        among.retain(|&at| !drives[at].is_damaged());
+/// Removes the positions of damaged drives from `positions`, unless all are damaged.
+pub(crate) fn prefer_undamaged(drives: &[&Drive], mut positions: Vec<usize>) -> Vec<usize> {
+    if positions.iter().any(|&at| !drives[at].is_damaged()) {
+        positions.retain(|&at| !drives[at].is_damaged());
     }
-    among
+    positions
 }
 
 /// A drive's zone and node as numbers, which avoids thousands of name comparisons.
@@ -311,19 +311,22 @@ fn weight(drive: &Drive) -> u64 {
     drive.usable_bytes().max(1)
 }
 
-/// Returns a random position from `among`, with a probability proportional to its drive's
+/// Returns a random position from `positions`, with a probability proportional to its drive's
 /// [`weight`].
-pub(crate) fn weighted(drives: &[&Drive], among: &[usize], rng: &mut impl Rng) -> usize {
-    let total: u128 = among.iter().map(|&at| u128::from(weight(drives[at]))).sum();
+pub(crate) fn weighted(drives: &[&Drive], positions: &[usize], rng: &mut impl Rng) -> usize {
+    let total: u128 = positions
+        .iter()
+        .map(|&at| u128::from(weight(drives[at])))
+        .sum();
     let mut left = rng.random_range(0..total.max(1));
-    for &at in among {
+    for &at in positions {
         let weight = u128::from(weight(drives[at]));
         if left < weight {
             return at;
         }
         left -= weight;
     }
-    among[0]
+    positions[0]
 }
 
 #[cfg(test)]

@@ -406,10 +406,13 @@ impl Blobs {
             if overlap_bytes > 0 && overlap.is_none() && !is_slow {
                 overlap = shared.writes.take_spare(overlap_bytes, self.sharer);
             }
-            let _turn = match is_slow && overlap_bytes > 0 {
-                true => timeout(SLOW_STRIPE_PERMIT_TIMEOUT, shared.slow_stripes.acquire())
-                    .await
-                    .ok(),
+            let _permit = match is_slow && overlap_bytes > 0 {
+                true => timeout(
+                    SLOW_STRIPE_PERMIT_TIMEOUT,
+                    shared.slow_stripe_permits.acquire(),
+                )
+                .await
+                .ok(),
                 false => None,
             };
             writing

@@ -73,24 +73,25 @@ where
 
     async fn block(&mut self, block_len: usize) -> Result<Bytes, BodyError<E>> {
         let left = self.len - self.consumed_bytes;
-        let wanted = usize::try_from(left).map_or(block_len, |left| left.min(block_len));
-        if wanted > 0 && !self.fill().await? {
+        let data_len = usize::try_from(left).map_or(block_len, |left| left.min(block_len));
+        if data_len > 0 && !self.fill().await? {
             return Err(BodyError::Length {
                 found: self.consumed_bytes,
             });
         }
-        if wanted == block_len && self.chunk.len() == block_len && Buffer::is_aligned(&self.chunk) {
+        if data_len == block_len && self.chunk.len() == block_len && Buffer::is_aligned(&self.chunk)
+        {
             self.consumed_bytes += block_len as u64;
             return Ok(std::mem::take(&mut self.chunk));
         }
         let (mut block, mut filled) = (Buffer::new(block_len), 0);
-        while filled < wanted {
+        while filled < data_len {
             if !self.fill().await? {
                 return Err(BodyError::Length {
                     found: self.consumed_bytes,
                 });
             }
-            let part = self.chunk.split_to(self.chunk.len().min(wanted - filled));
+            let part = self.chunk.split_to(self.chunk.len().min(data_len - filled));
             self.consumed_bytes += part.len() as u64;
             block[filled..][..part.len()].copy_from_slice(&part);
             filled += part.len();

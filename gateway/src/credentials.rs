@@ -31,7 +31,7 @@ impl CredentialStore for MetadataCredentials {
             reason: error.to_string(),
             is_public: matches!(error, MetadataError::Secret(_)),
         })?;
-        Ok(usable(&context, token, self.0.now_ms()))
+        Ok(unexpired_credential(&context, token, self.0.now_ms()))
     }
 
     fn record_use(&self, access_key: &str, service: &str) {
@@ -48,7 +48,11 @@ impl CredentialStore for MetadataCredentials {
 /// Returns the credential of the context's access key, unless the key has expired. `context` is the
 /// caller's data from the metadata. A key's expiry changes no database row, so a cached context can
 /// hold an expired key.
-pub(crate) fn usable(context: &Context, token: Option<&str>, now_ms: u64) -> Option<Credential> {
+pub(crate) fn unexpired_credential(
+    context: &Context,
+    token: Option<&str>,
+    now_ms: u64,
+) -> Option<Credential> {
     let caller = context.caller.as_ref();
     let expires_ms = caller.and_then(|caller| caller.expires_ms);
     if context.key_has_expired || expires_ms.is_some_and(|expires| expires <= now_ms) {

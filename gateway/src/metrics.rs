@@ -262,7 +262,7 @@ impl Metrics {
         let mut page = String::new();
         for family in self.collectors().iter().flat_map(|one| one.collect()) {
             if family.get_metric().is_empty() {
-                page.push_str(&head(&family));
+                page.push_str(&help_and_type_lines(&family));
             } else {
                 TextEncoder::new().encode_utf8(&[family], &mut page)?;
             }
@@ -273,7 +273,7 @@ impl Metrics {
 
 /// Returns the `HELP` and `TYPE` lines of a metric without samples, which the encoder rejects. They
 /// let users see that the metric exists.
-fn head(family: &MetricFamily) -> String {
+fn help_and_type_lines(family: &MetricFamily) -> String {
     let name = family.name();
     let kind = match family.get_field_type() {
         MetricType::COUNTER => "counter",
@@ -374,13 +374,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_counted_once_whatever_becomes_of_it() {
+    fn finished_and_cancelled_requests_are_each_counted_once() {
         let metrics = Metrics::new();
         let answered = metrics.request("PutObject");
-        let left = metrics.request("GetObject");
+        let cancelled = metrics.request("GetObject");
         assert_eq!(metrics.in_flight.get(), 2);
         answered.finish(200);
-        drop(left);
+        drop(cancelled);
         metrics.put_failed(PutFailure::Quorum);
         metrics.bytes_in.inc_by(7);
 

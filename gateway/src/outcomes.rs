@@ -95,13 +95,13 @@ fn lacks_drives(error: &S3Error, head: &Parts, operation: &str) -> bool {
     let Some(cause) = error.source() else {
         return false;
     };
-    let is_unplaced = match cause.downcast_ref::<TooFewDrives>() {
+    let is_placement_failure = match cause.downcast_ref::<TooFewDrives>() {
         // Only PutObject counts. The storage class of a part or a form upload is not in its
         // headers, so it is unknown whether the client chose one.
-        Some(few) => few.full == 0 && operation == OperationKind::PutObject.name(),
+        Some(shortage) => shortage.full == 0 && operation == OperationKind::PutObject.name(),
         None => cause.is::<RegionFailed>(),
     };
-    is_unplaced && !chooses_placement(head)
+    is_placement_failure && !chooses_placement(head)
 }
 
 /// Whether the request chooses a storage class or commit mode. The storage class can also be in the

@@ -24,9 +24,11 @@ impl Session {
     /// acts as that account's root, so it must have full permissions.
     #[boxed]
     pub async fn in_account(&self, account: &str) -> Result<Self> {
-        let own = &self.caller.account;
-        let account = if own.id.to_string() == account || own.name.eq_ignore_ascii_case(account) {
-            own.id
+        let caller_account = &self.caller.account;
+        let account = if caller_account.id.to_string() == account
+            || caller_account.name.eq_ignore_ascii_case(account)
+        {
+            caller_account.id
         } else {
             self.authorize_administrator("admin:ManageAccount")?;
             self.account_named(account).await?.id
@@ -58,11 +60,13 @@ impl Session {
                 name: name.to_owned(),
                 created_ms: self.now_ms(),
             };
-            let inside = Self {
+            let new_account_session = Self {
                 account: account.id,
                 ..self.clone()
             };
-            let key = inside.derive_key(None, &NewKey::default()).await?;
+            let key = new_account_session
+                .derive_key(None, &NewKey::default())
+                .await?;
             let changes = vec![
                 IamChange::PutAccount(account.clone()),
                 IamChange::CreateKey(key.clone()),

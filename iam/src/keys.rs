@@ -236,9 +236,9 @@ impl Session {
                 rights::check_denies(policy, None, PolicyKind::Identity)?;
             }
         }
-        let maker = self.key_bounds().await?;
+        let creator_bounds = self.key_bounds().await?;
         let pair = new.pair.clone().unwrap_or_else(KeyPair::generate);
-        let policy = new.policy.clone().or_else(|| maker.policy.clone());
+        let policy = new.policy.clone().or_else(|| creator_bounds.policy.clone());
         let key = AccessKey {
             access_key: pair.access_key,
             secret_key: pair.secret_key,
@@ -249,19 +249,20 @@ impl Session {
             policy,
             account: self.account,
             user: id_of(owner).map(str::to_owned),
-            expires_ms: new.expires_ms.or(maker.expires_ms),
+            expires_ms: new.expires_ms.or(creator_bounds.expires_ms),
         };
-        self.check_within_caller(&maker, &key, owner).await?;
+        self.check_within_caller(&creator_bounds, &key, owner)
+            .await?;
         Ok(key)
     }
 
     async fn check_within_caller(
         &self,
-        maker: &KeyBounds,
+        creator_bounds: &KeyBounds,
         key: &AccessKey,
         owner: Option<&IamUser>,
     ) -> Result<()> {
-        if let Some(limit_ms) = maker.expires_ms
+        if let Some(limit_ms) = creator_bounds.expires_ms
             && key.expires_ms.is_none_or(|at| at > limit_ms)
         {
             return Err(IamError::AccessDenied(format!(
@@ -285,18 +286,18 @@ impl Session {
             bounds.expires_ms = key.expires_ms;
             bounds.policy = key.policy.filter(|_| !self.caller.is_assumed());
         }
-        if let Some(own) = self
+        if let Some(session) = self
             .own_session()
             .await?
             .filter(|_| !self.caller.is_assumed())
         {
-            if matches!(own.rights, SessionRights::KeyWithin(_)) {
+            if matches!(session.rights, SessionRights::KeyWithin(_)) {
                 return Err(IamError::AccessDenied(
                     "A session with a session policy can't manage keys. Use a permanent key."
                         .to_owned(),
                 ));
             }
-            bounds.expires_ms = Some(own.expires_ms);
+            bounds.expires_ms = Some(session.expires_ms);
         }
         Ok(bounds)
     }
@@ -305,21 +306,21 @@ impl Session {
     /// `None` for the account's root keys. A user that acts in its own account never gets `None`.
     #[boxed]
     pub async fn key_owner(&self, action: &str, user: Option<&str>) -> Result<Option<IamUser>> {
-        let own = self
+        let caller_user = self
             .caller
             .user
             .as_ref()
             .filter(|_| !self.is_in_other_account());
-        match (user, own) {
+        match (user, caller_user) {
             (Some(name), _) => self.find(action, name).await.map(Some),
             (None, Some(_)) if self.caller.is_assumed() => Err(IamError::Validation(
                 "Name a user: a role or a signed-in person has no user and no access keys. For a root key of \
                  the first account, run `holdfast admin key create`."
                     .to_owned(),
             )),
-            (None, Some(own)) => {
-                let user = self.metadata().iam_by_id::<IamUser>(&own.id).await?;
-                let user = user.ok_or_else(|| IamError::not_found("user", &own.name))?;
+            (None, Some(caller_user)) => {
+                let user = self.metadata().iam_by_id::<IamUser>(&caller_user.id).await?;
+                let user = user.ok_or_else(|| IamError::not_found("user", &caller_user.name))?;
                 self.authorize_on(action, &user)?;
                 Ok(Some(user))
             }
@@ -334,8 +335,9 @@ impl Session {
         let key = key
             .filter(|key| key.account == self.account && key.user.as_deref() == id_of(owner))
             .ok_or_else(|| no_such_key(access_key))?;
-        let is_marked = key.account == AccountId::FIRST && key.description == ROOT_KEY_DESCRIPTION;
-        if is_marked || self.iam.root_key.as_deref() == Some(access_key) {
+        let has_root_description =
+            key.account == AccountId::FIRST && key.description == ROOT_KEY_DESCRIPTION;
+        if has_root_description || self.iam.root_key.as_deref() == Some(access_key) {
             return Err(IamError::UnmodifiableEntity(format!(
                 "{access_key} is the server's root key, which is restored at every start. Change it with \
                  HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY."
@@ -357,18 +359,22 @@ impl Session {
             );
         }
         let is_restricted = |key: &AccessKey| key.expires_ms.is_some() || key.policy.is_some();
-        let alike = keys
+        let same_kind_count = keys
             .iter()
             .filter(|it| is_restricted(it) == is_restricted(key))
             .count();
         if is_restricted(key) {
             limits::check(
                 "RestrictedKeysPerUser",
-                alike + 1,
+                same_kind_count + 1,
                 limits::RESTRICTED_KEYS_PER_USER,
             )
         } else {
-            limits::check("AccessKeysPerUser", alike + 1, limits::KEYS_PER_USER)
+            limits::check(
+                "AccessKeysPerUser",
+                same_kind_count + 1,
+                limits::KEYS_PER_USER,
+            )
         }
     }
 }

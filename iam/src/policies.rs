@@ -22,7 +22,7 @@ use crate::keys::pair::random_id;
 const MAX_DESCRIPTION_CHARS: usize = 1000;
 /// Prefix of the sort keys of built-in policies. It sorts before every character that a name can
 /// have.
-const BUILT_IN_MARK: char = '!';
+const BUILT_IN_SORT_PREFIX: char = '!';
 
 /// A managed policy to create.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,12 +72,12 @@ impl Session {
             return Ok(name.to_owned());
         }
         names::check_name("policy", name, MAX_NAME_LEN)?;
-        let own = self
+        let account_policy = self
             .metadata()
             .iam_by_name::<ManagedPolicy>(self.account, name)
             .await?;
-        Ok(match (own, builtin::find(name)) {
-            (Some(own), _) => own.arn,
+        Ok(match (account_policy, builtin::find(name)) {
+            (Some(account_policy), _) => account_policy.arn,
             (None, Some(built_in)) => built_in.arn.clone(),
             (None, None) => names::arn(self.account, "policy", "/", name),
         })
@@ -158,7 +158,7 @@ impl Session {
         if scope != PolicyScope::BuiltIn {
             let after = page
                 .after()
-                .filter(|marker| !marker.starts_with(BUILT_IN_MARK));
+                .filter(|marker| !marker.starts_with(BUILT_IN_SORT_PREFIX));
             let limit = page.fetch_limit()?;
             policies.extend(
                 self.metadata()
@@ -355,11 +355,12 @@ fn check_arn(arn: &str) -> Result<()> {
 }
 
 fn sort_key(policy: &ManagedPolicy) -> String {
-    let mark = policy
+    let prefix = policy
         .arn
         .starts_with(BUILTIN_PREFIX)
-        .then_some(BUILT_IN_MARK);
-    mark.into_iter()
+        .then_some(BUILT_IN_SORT_PREFIX);
+    prefix
+        .into_iter()
         .chain(policy.name.to_ascii_lowercase().chars())
         .collect()
 }

@@ -180,13 +180,13 @@ impl Session {
             groups.len(),
             limits::GROUPS_PER_PROVIDER,
         )?;
-        let named: BTreeSet<String> = groups.values().flatten().cloned().collect();
+        let policy_names: BTreeSet<String> = groups.values().flatten().cloned().collect();
         limits::check(
             "PoliciesPerProvider",
-            named.len(),
+            policy_names.len(),
             limits::POLICIES_PER_PROVIDER,
         )?;
-        for name in named {
+        for name in policy_names {
             let arn = self.resolve_policy(&name).await?;
             self.default_document(&arn).await?;
             for policy in groups.values_mut().flatten().filter(|it| **it == name) {
@@ -200,8 +200,8 @@ impl Session {
 fn check_addresses(provider: &OidcProvider) -> Result<()> {
     let invalid = |message| Err(IamError::InvalidInput(message));
     let settings = &provider.settings;
-    let is_plain = |it: u8| it.is_ascii_graphic() && !b"*?#\"\\".contains(&it);
-    if settings.issuer.len() > MAX_TEXT_LEN || !settings.issuer.bytes().all(is_plain) {
+    let is_allowed_byte = |it: u8| it.is_ascii_graphic() && !b"*?#\"\\".contains(&it);
+    if settings.issuer.len() > MAX_TEXT_LEN || !settings.issuer.bytes().all(is_allowed_byte) {
         return invalid(format!(
             "An issuer is a URL of at most {MAX_TEXT_LEN} characters, without a query or wildcards."
         ));
@@ -229,13 +229,15 @@ fn check_addresses(provider: &OidcProvider) -> Result<()> {
     {
         return invalid("Only providers of the first account can sign in to the console or use the gateways' secret files.".to_owned());
     }
-    let is_name = |name: &str| {
+    let is_file_name = |name: &str| {
         !name.starts_with('.')
             && name
                 .bytes()
                 .all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
     };
-    if let Some(file) = files.find(|it| it.is_empty() || it.len() > MAX_TEXT_LEN || !is_name(it)) {
+    if let Some(file) =
+        files.find(|it| it.is_empty() || it.len() > MAX_TEXT_LEN || !is_file_name(it))
+    {
         return invalid(format!(
             "`{file:.255}` must be the name of a file in the folder gateway.oidc_secrets, without a path."
         ));

@@ -54,9 +54,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Returns the condition keys of a call. `own` has additional keys that are specific to the
+    /// Returns the condition keys of a call. `call_keys` has additional keys that are specific to the
     /// call. An additional key without a value is left out.
-    pub(super) fn conditions(&self, iam: &Iam, own: &[(&str, Option<&str>)]) -> ConditionValues {
+    pub(super) fn conditions(
+        &self,
+        iam: &Iam,
+        call_keys: &[(&str, Option<&str>)],
+    ) -> ConditionValues {
         let now = Timestamp::from_ms(iam.clock.now_ms());
         let values = [
             ("aws:SourceIp", self.source.map(|it| it.to_string())),
@@ -70,10 +74,10 @@ impl Connection {
             ("aws:CurrentTime", Some(now.iso8601())),
             ("aws:EpochTime", Some(now.as_seconds().to_string())),
         ];
-        let own = own
+        let call_keys = call_keys
             .iter()
             .map(|(key, value)| (*key, value.map(str::to_owned)));
-        let known: ConditionValues = (values.into_iter().chain(own))
+        let known: ConditionValues = (values.into_iter().chain(call_keys))
             .filter_map(|(key, value)| Some((key.to_owned(), value?)))
             .collect();
         match self.source {
@@ -88,13 +92,13 @@ impl Connection {
         iam: &Iam,
         role: &IamRole,
         requested: &AssumeRole<'_>,
-        own: &[(&str, Option<&str>)],
+        call_keys: &[(&str, Option<&str>)],
     ) -> ConditionValues {
         let seconds = requested
             .duration_seconds
             .unwrap_or(HOUR_SECONDS.min(role.max_session_seconds));
         let call_conditions = self
-            .conditions(iam, own)
+            .conditions(iam, call_keys)
             .with("sts:DurationSeconds", seconds.to_string());
         with_resource_tags(call_conditions, Some(&role.tags))
     }
@@ -332,10 +336,11 @@ impl Session {
                 covers_removal(&self.caller, &policy)?;
             }
         }
-        let moved = |arn: &String| Vec::from_iter((old_arn != new_arn).then(|| arn.clone()));
+        let if_arn_changed =
+            |arn: &String| Vec::from_iter((old_arn != new_arn).then(|| arn.clone()));
         self.check_resource_policies(&Subject {
-            gained: moved(&new_arn),
-            lost: moved(&old_arn),
+            gained: if_arn_changed(&new_arn),
+            lost: if_arn_changed(&old_arn),
             keys,
         })
         .await
@@ -356,7 +361,7 @@ pub(super) fn check_syntax(document: &str) -> Result<()> {
 pub(super) fn check_syntax_as(document: &str, kind: PolicyKind) -> Result<()> {
     AccessPolicy::parse(document, kind)
         .map(drop)
-        .map_err(refused)
+        .map_err(to_iam_error)
 }
 
 /// Rejects a valid document that has a Deny statement which can never match, unless the document
@@ -366,10 +371,10 @@ pub(super) fn check_denies(document: &str, replaced: Option<&str>, kind: PolicyK
     let policy = AccessPolicy::parse_stored(document, kind);
     policy
         .check_denies_can_match(replaced.as_ref())
-        .map_err(refused)
+        .map_err(to_iam_error)
 }
 
-fn refused(error: PolicyError) -> IamError {
+fn to_iam_error(error: PolicyError) -> IamError {
     match error.kind {
         PolicyErrorKind::Malformed => IamError::MalformedPolicyDocument(error.to_string()),
         PolicyErrorKind::TooLarge => IamError::LimitExceeded(error.to_string()),

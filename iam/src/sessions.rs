@@ -260,13 +260,13 @@ impl Session {
             );
             return Err(refusal(ACTION, ""));
         };
-        let own = [
+        let call_keys = [
             ("sts:ExternalId", external_id),
             ("sts:RoleSessionName", Some(requested.session_name)),
         ];
         let (conditions, arn) = (
             self.connection
-                .role_conditions(&self.iam, &role, requested, &own),
+                .role_conditions(&self.iam, &role, requested, &call_keys),
             role.arn(),
         );
         let trusted = TrustedRole {
@@ -403,12 +403,12 @@ impl Session {
     pub async fn revoke_sessions<'a>(&'a self, selector: SessionSelector<'a>) -> Result<u64> {
         let filter = self.session_filter("iam:RevokeSessions", selector).await?;
         let count = self.metadata().revoke_sessions(filter).await?;
-        let named = [selector.access_key, selector.role, selector.subject]
+        let selectors = [selector.access_key, selector.role, selector.subject]
             .into_iter()
             .flatten();
-        let named = named.collect::<Vec<_>>().join(", ");
+        let selectors = selectors.collect::<Vec<_>>().join(", ");
         self.connection.trail.detail(format!(
-            "revoked {count} sessions in account {}: {named}",
+            "revoked {count} sessions in account {}: {selectors}",
             self.account
         ));
         Ok(count)
@@ -437,10 +437,10 @@ impl Session {
 
     async fn as_parent(&self) -> Result<Parent> {
         Ok(match self.own_session().await? {
-            Some(own) => Parent {
-                source: own.source,
-                session: Some(own.access_key),
-                expires_ms: Some(own.expires_ms),
+            Some(session) => Parent {
+                source: session.source,
+                session: Some(session.access_key),
+                expires_ms: Some(session.expires_ms),
             },
             None => Parent {
                 source: SessionSource::Key(self.caller.access_key_id.clone()),

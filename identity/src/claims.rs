@@ -57,10 +57,10 @@ impl TokenClaims {
     /// Looks up a claim by its name, or by a path such as `realm_access.roles`. A JSON object can't
     /// be compared, so it counts as unknown.
     pub fn get(&self, name: &str) -> Lookup<'_> {
-        let is_below = |parent: &String| {
+        let is_same_or_ancestor = |parent: &String| {
             strip_prefix(name, parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
-        if self.unknown.iter().any(is_below) {
+        if self.unknown.iter().any(is_same_or_ancestor) {
             return Lookup::Unknown;
         }
         let items = match find(&self.known, name) {
@@ -132,11 +132,13 @@ fn strip_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
 
 /// Looks up a dotted path. Member names may themselves contain dots.
 fn find<'v>(object: &'v Map<String, Value>, path: &str) -> Option<&'v Value> {
-    let below = |(name, value): (&String, &'v Value)| match strip_prefix(path, name)? {
+    let find_in_member = |(name, value): (&String, &'v Value)| match strip_prefix(path, name)? {
         "" => Some(value),
         rest => find(value.as_object()?, rest.strip_prefix('.')?),
     };
-    object.get(path).or_else(|| object.iter().find_map(below))
+    object
+        .get(path)
+        .or_else(|| object.iter().find_map(find_in_member))
 }
 
 #[cfg(test)]

@@ -59,10 +59,14 @@ impl<'a> Lookup<'a> {
     pub fn tag(tags: impl IntoIterator<Item = (&'a String, &'a String)>, name: &str) -> Self {
         let (mut exact, mut others) = (None, Vec::new());
         let folded = name.chars().flat_map(char::to_lowercase);
-        for (own, value) in tags {
-            if own == name {
+        for (tag_name, value) in tags {
+            if tag_name == name {
                 exact = Some(value.into());
-            } else if own.chars().flat_map(char::to_lowercase).eq(folded.clone()) {
+            } else if tag_name
+                .chars()
+                .flat_map(char::to_lowercase)
+                .eq(folded.clone())
+            {
                 others.push(value.into());
             }
         }

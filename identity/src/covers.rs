@@ -70,11 +70,11 @@ pub fn covers_change(
 /// The first permission that is not covered.
 pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotCovered> {
     let is_same_account = granter.account.id == target.account.id;
-    let is_same_holder = is_same_account && granter.user_id() == target.user_id();
+    let is_same_principal = is_same_account && granter.user_id() == target.user_id();
     let is_within_limit = granter.key_limit.is_none() || granter.key_limit == target.key_limit;
     if granter.is_cluster_root()
         || (is_same_account && granter.is_unlimited_root())
-        || (is_same_holder && is_within_limit)
+        || (is_same_principal && is_within_limit)
     {
         return Ok(());
     }
@@ -97,7 +97,7 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
         // The granter creates a key for its own user, but has a key limit itself. Bucket policies
         // may allow that user more than the user's own policies do, and the new key would get those
         // grants without the granter's limit. So the granter must have every permission.
-        _ if is_same_holder => {
+        _ if is_same_principal => {
             covers_statement(granter, &Statement::unconditional(Effect::Allow), &[])
         }
         _ => covers_all(&policies).and_then(|()| keeps_restrictions(granter, target)),
@@ -108,20 +108,20 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
 /// any user more S3 access than its own policies do. Everything that the target's key limit allows
 /// must therefore be inside the granter's key limit and outside the granter's Denies.
 fn keeps_restrictions(granter: &Identity, target: &Identity) -> Result<(), NotCovered> {
-    let only = |pattern: &str| PatternSet {
+    let single_pattern = |pattern: &str| PatternSet {
         patterns: vec![Pattern::glob(pattern)],
         is_negated: false,
     };
     let all_of_s3 = Statement {
-        actions: only("s3:*"),
-        resources: only(&arn::bucket("*")),
+        actions: single_pattern("s3:*"),
+        resources: single_pattern(&arn::bucket("*")),
         ..Statement::unconditional(Effect::Allow)
     };
     let mut receiver: Vec<_> = target.policies.iter().map(|it| &*it.document).collect();
-    let mut possible = vec![&all_of_s3];
+    let mut possible_allows = vec![&all_of_s3];
     if let Some(KeyLimit::Policy(limit)) = &target.key_limit {
         receiver.push(limit);
-        possible = limit.with_effect(Effect::Allow).map(|it| it.1).collect();
+        possible_allows = limit.with_effect(Effect::Allow).map(|it| it.1).collect();
     }
     let s3_actions = Part::Matching(&all_of_s3.actions.patterns[0]);
     let denies: Vec<_> = (granter.policies.iter())
@@ -131,7 +131,7 @@ fn keeps_restrictions(granter: &Identity, target: &Identity) -> Result<(), NotCo
         .collect();
     let has_same_limit = matches!(&granter.key_limit, Some(KeyLimit::Policy(limit))
         if granter.key_limit == target.key_limit && !limit.condition_keys().any(depends_on_principal));
-    possible.into_iter().try_for_each(|given| {
+    possible_allows.into_iter().try_for_each(|given| {
         check_each_right(granter, given, &receiver, |right| {
             (has_same_limit || right.is_within_key_limit())
                 && denies.iter().all(|deny| right.is_unaffected_by(deny))
@@ -161,9 +161,9 @@ fn covers_statement(
     if granter.is_unlimited_root() {
         return Ok(());
     }
-    let own: Vec<_> = granter.policies.iter().map(|it| &*it.document).collect();
+    let granter_policies: Vec<_> = granter.policies.iter().map(|it| &*it.document).collect();
     check_each_right(granter, given, receiver, |right| {
-        right.is_within_key_limit() && (granter.is_root() || right.is_held_under(&own))
+        right.is_within_key_limit() && (granter.is_root() || right.is_granted_by(&granter_policies))
     })
 }
 
@@ -284,12 +284,12 @@ impl Right<'_> {
     fn is_within_key_limit(&self) -> bool {
         match &self.granter.0.key_limit {
             None => true,
-            Some(KeyLimit::Policy(limit)) => self.is_held_under(&[limit]),
+            Some(KeyLimit::Policy(limit)) => self.is_granted_by(&[limit]),
             Some(KeyLimit::Legacy(_)) => false,
         }
     }
 
-    fn is_held_under(&self, policies: &[&AccessPolicy]) -> bool {
+    fn is_granted_by(&self, policies: &[&AccessPolicy]) -> bool {
         let statements = |effect| policies.iter().flat_map(move |it| it.with_effect(effect));
         statements(Effect::Allow).any(|(_, allow)| self.is_allowed_by(allow))
             && statements(Effect::Deny).all(|(_, deny)| self.is_unaffected_by(deny))
@@ -300,27 +300,27 @@ impl Right<'_> {
         // they don't depend on the principal. Equal conditions are not enough for the removal of a
         // Deny, because a Deny also applies where its conditions can't be evaluated, and an Allow
         // does not.
-        let conditions_follow = allow.conditions.iter().all(|condition| {
+        let are_conditions_implied = allow.conditions.iter().all(|condition| {
             self.given.effect == Effect::Allow
                 && !condition.depends_on_principal()
                 && self.given.conditions.contains(condition)
         });
-        conditions_follow
+        are_conditions_implied
             && self.action.is_inside(&allow.actions, &self.granter)
-            && self.resource_is(|resource| resource.is_inside(&allow.resources, &self.granter))
+            && self.test_resource(|resource| resource.is_inside(&allow.resources, &self.granter))
     }
 
     fn is_unaffected_by(&self, deny: &Statement) -> bool {
-        let binds_receiver_too = !deny.keys().any(depends_on_principal)
+        let applies_to_receiver_too = !deny.keys().any(depends_on_principal)
             && self.receiver.iter().any(|policy| policy.contains(deny));
-        binds_receiver_too
+        applies_to_receiver_too
             || self.action.is_outside(&deny.actions, &self.granter)
-            || self.resource_is(|resource| resource.is_outside(&deny.resources, &self.granter))
+            || self.test_resource(|resource| resource.is_outside(&deny.resources, &self.granter))
     }
 
     /// Applies `test` to the resource pattern. If `given` is a Deny whose resource has a variable
     /// from the request, `test` gets all resources instead, because such a Deny can apply to any.
-    fn resource_is(&self, test: impl Fn(Part<'_>) -> bool) -> bool {
+    fn test_resource(&self, test: impl Fn(Part<'_>) -> bool) -> bool {
         let mut keys = self.given.resources.patterns.iter().flat_map(Pattern::keys);
         if self.given.effect == Effect::Deny && !keys.all(is_principal_key) {
             return test(Part::AllExcept(&[]));

@@ -149,13 +149,13 @@ impl Decision<'_> {
         const ROLE_SESSION_KEYS: [&str; 3] =
             ["aws:userid", "aws:principaltag/", "aws:federatedprovider"];
         let is_role = self.identity.is_some_and(Identity::is_assumed);
-        let is_of_session = |key: &str| {
+        let varies_by_session = |key: &str| {
             key == "aws:tokenissuetime"
                 || (is_role && ROLE_SESSION_KEYS.iter().any(|it| key.starts_with(it)))
         };
         match self.reason {
             Reason::Deny(cited) | Reason::BaseDeny(cited, _) => {
-                !cited.statement.keys().any(is_of_session)
+                !cited.statement.keys().any(varies_by_session)
             }
             reason => matches!(reason, Reason::AuditLog),
         }
@@ -273,10 +273,10 @@ impl fmt::Display for Reason<'_> {
                     "the object belongs to account {id}; a grant in the object's ACL is needed"
                 );
             }
-            Self::Blocked(switch) => {
+            Self::Blocked(setting) => {
                 return write!(
                     f,
-                    "it would be allowed, but {switch} is on in the bucket's public access block"
+                    "it would be allowed, but {setting} is on in the bucket's public access block"
                 );
             }
             Self::AuditLog => {

@@ -183,9 +183,9 @@ impl<'a> Evaluation<'a> {
     fn fixed_rule(&self) -> Option<Reason<'a>> {
         let (action, resource) = (self.search.action, self.search.resource);
         let manages_bucket_policy = self.is_action(&BUCKET_POLICY_ACTIONS);
-        let is_for_owner = manages_bucket_policy || self.is_action(&IDENTITY_POLICY_ONLY_ACTIONS);
+        let is_owner_only = manages_bucket_policy || self.is_action(&IDENTITY_POLICY_ONLY_ACTIONS);
         let Some(identity) = self.identity() else {
-            return (self.bucket.is_none() || is_for_owner).then_some(Reason::Unsigned);
+            return (self.bucket.is_none() || is_owner_only).then_some(Reason::Unsigned);
         };
         if let Some(limit) = identity.legacy_key_policy() {
             if !limit.allows(action, resource) {
@@ -193,14 +193,14 @@ impl<'a> Evaluation<'a> {
             }
             let removes_policy =
                 self.is_action(&["s3:DeleteBucketPolicy"]) && self.bucket_policy().is_some();
-            let is_newer = removes_policy || self.is_action(&DENIED_TO_LEGACY_KEYS);
-            if is_newer || !belongs_to_service(action, "s3") {
+            let is_denied_to_legacy_keys = removes_policy || self.is_action(&DENIED_TO_LEGACY_KEYS);
+            if is_denied_to_legacy_keys || !belongs_to_service(action, "s3") {
                 return Some(Reason::NotForLegacyKeys);
             }
         }
         let account = identity.account.id;
         match self.bucket {
-            Some(bucket) if is_for_owner && bucket.owner.id != account => {
+            Some(bucket) if is_owner_only && bucket.owner.id != account => {
                 Some(Reason::OwnerAccountOnly)
             }
             Some(_) => (manages_bucket_policy && identity.is_unlimited_root())

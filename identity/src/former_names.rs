@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn grants_end_and_denies_stay() {
+    fn grants_are_revoked_and_denies_are_kept() {
         let gone = Some("arn:aws:iam::100000000001:gone/ann".to_owned());
         assert_eq!(edited("Allow", "Principal", ANN, ANN), gone);
         assert_eq!(edited("Deny", "NotPrincipal", ANN, ANN), gone);

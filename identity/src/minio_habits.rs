@@ -147,7 +147,7 @@ pub fn has_refused_action(pattern: &str) -> bool {
 
 /// Pairs of actions. MinIO authorizes requests for the second action by the first, so allowing only
 /// the second has no effect there.
-pub(crate) const DECIDED_BY: [(&str, &str); 7] = [
+pub(crate) const AUTHORIZED_BY: [(&str, &str); 7] = [
     ("s3:GetObject", "s3:GetObjectVersion"),
     ("s3:DeleteObject", "s3:DeleteObjectVersion"),
     ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_protection_needs_treatment_only_while_it_is_on() {
+    fn security_settings_need_handling_only_with_a_non_neutral_value() {
         let of = |name, value| variable(name, value).0;
         assert_matches!(of("MINIO_AUDIT_WEBHOOK_ENABLE_splunk", "True"), Refused(_));
         assert_matches!(of("MINIO_BROWSER", "off"), Protection(_));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_filter_yields_to_a_prefix() {
+    fn an_empty_filter_is_removed_if_the_rule_has_a_prefix() {
         let of = |inner: &str| translate_lifecycle(&format!("<Rule>{inner}</Rule>"));
         assert_eq!(
             of("<Filter></Filter><Prefix>a</Prefix>"),

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use self::anonymous::items;
 use crate::limits::policy_chars;
-use crate::minio_habits::{ALSO_ALLOWED, ALSO_DENIED, DECIDED_BY, OWN_SESSION_ACTIONS};
+use crate::minio_habits::{ALSO_ALLOWED, ALSO_DENIED, AUTHORIZED_BY, OWN_SESSION_ACTIONS};
 use crate::{AccessPolicy, PolicyError, PolicyKind, action_matches};
 
 /// Actions of other services, which an Allow with `NotAction` must not grant.
@@ -128,7 +128,7 @@ pub fn translate(
         return Err(TranslationError::DifferentKey(key));
     }
     if kind == PolicyKind::Bucket {
-        limit_to_anonymous_rights(&mut s3_statements)?;
+        restrict_to_anonymous_requests(&mut s3_statements)?;
     }
     let document = document(&s3_statements);
     let chars = policy_chars(&document);
@@ -171,7 +171,7 @@ pub fn may_be_widened(stored: &str) -> bool {
 pub fn denies_users(document: &str) -> bool {
     let policy: Value = serde_json::from_str(document).unwrap_or_default();
     let mut statements = items(&policy["Statement"]).iter();
-    statements.any(|it| it["Effect"] == "Deny" && !anonymous::is_required(&it["Condition"]))
+    statements.any(|it| it["Effect"] == "Deny" && !anonymous::requires_anonymous(&it["Condition"]))
 }
 
 fn texts(value: &Value) -> Vec<&str> {
@@ -194,14 +194,15 @@ fn rewrite(
         serde_json::from_str(&text.replace("${aws:userid}", "${aws:username}"))?;
     let (mut s3_statements, mut dropped) = (Vec::new(), Patterns::new());
     for statement in statements.into_iter().flatten() {
-        let mut of_statement = Patterns::new();
-        let sessions = statement
+        let mut statement_dropped = Patterns::new();
+        let session_deny = statement
             .session_deny()
             .filter(|_| kind == PolicyKind::Identity);
-        s3_statements.extend(statement.translate(coverage, &mut of_statement)?);
-        of_statement.retain(|it| sessions.is_none() || !action_matches(it, OWN_SESSION_ACTIONS[0]));
-        dropped.extend(of_statement);
-        s3_statements.extend(sessions);
+        s3_statements.extend(statement.translate(coverage, &mut statement_dropped)?);
+        statement_dropped
+            .retain(|it| session_deny.is_none() || !action_matches(it, OWN_SESSION_ACTIONS[0]));
+        dropped.extend(statement_dropped);
+        s3_statements.extend(session_deny);
     }
     Ok((s3_statements, dropped))
 }
@@ -210,7 +211,7 @@ fn rewrite(
 /// only to unsigned requests, and Holdfast applies it to all. That is harmless if the policy treats
 /// signed and unsigned requests alike, because a caller could get the same access by not signing.
 /// Such a policy is left in the form that `mc anonymous` recognizes.
-fn limit_to_anonymous_rights(statements: &mut Vec<Statement>) -> Result<(), TranslationError> {
+fn restrict_to_anonymous_requests(statements: &mut Vec<Statement>) -> Result<(), TranslationError> {
     for statement in &*statements {
         let (condition, is_allow) = (
             statement.condition.as_ref(),
@@ -235,7 +236,10 @@ impl Statement {
     /// Returns a Deny of anonymous retention changes if this Allow covers them. MinIO never permits
     /// those, whatever the policy says.
     fn retention_deny(&self) -> Option<Self> {
-        let covers = |list: &Option<Patterns>| list.as_ref().map(|it| has(it, PUT_RETENTION));
+        let covers = |list: &Option<Patterns>| {
+            list.as_ref()
+                .map(|it| matches_any_pattern(it, PUT_RETENTION))
+        };
         let is_covered = covers(&self.action).unwrap_or(covers(&self.not_action) == Some(false));
         let mut condition = None;
         anonymous::require_anonymous(&mut condition);
@@ -292,8 +296,11 @@ impl Statement {
             Effect::Allow => Effect::Deny,
             Effect::Deny => Effect::Allow,
         };
-        let given = |list: &mut Option<Patterns>| list.take().filter(|it| !it.is_empty());
-        match (given(&mut self.action), given(&mut self.not_action)) {
+        let take_nonempty = |list: &mut Option<Patterns>| list.take().filter(|it| !it.is_empty());
+        match (
+            take_nonempty(&mut self.action),
+            take_nonempty(&mut self.not_action),
+        ) {
             (Some(listed), None) => self.action = Some(actions(listed, self.effect, dropped)?),
             (None, Some(listed)) => {
                 let mut excepted = actions(listed, exception, &mut Patterns::new())?;
@@ -306,8 +313,9 @@ impl Statement {
             Coverage::Objects => listed,
             Coverage::ObjectsAndBucket => with_buckets(listed, effect),
         };
-        self.resource = given(&mut self.resource).map(|it| resources(it, self.effect));
-        self.not_resource = given(&mut self.not_resource).map(|it| resources(it, exception));
+        self.resource = take_nonempty(&mut self.resource).map(|it| resources(it, self.effect));
+        self.not_resource =
+            take_nonempty(&mut self.not_resource).map(|it| resources(it, exception));
         self.condition.iter_mut().for_each(sort_lists);
         Ok(Some(self).filter(|it| !it.action.as_ref().is_some_and(Patterns::is_empty)))
     }
@@ -318,41 +326,41 @@ fn actions(
     effect: Effect,
     dropped: &mut Patterns,
 ) -> Result<Patterns, TranslationError> {
-    let mut s3_statements = Patterns::new();
+    let mut s3_actions = Patterns::new();
     for action in listed {
         match action.split_once(':') {
-            Some(("s3", _)) => s3_statements.insert(action),
+            Some(("s3", _)) => s3_actions.insert(action),
             Some((service, _)) if !service.contains(['*', '?']) => dropped.insert(action),
-            None if action == "*" => s3_statements.insert("s3:*".to_owned()),
+            None if action == "*" => s3_actions.insert("s3:*".to_owned()),
             _ => return Err(TranslationError::NoService(action)),
         };
     }
     // MinIO treats this action as an alias of GetObject.
-    if s3_statements.contains("s3:GetObjectVersion") {
-        s3_statements.insert("s3:GetObject".to_owned());
+    if s3_actions.contains("s3:GetObjectVersion") {
+        s3_actions.insert("s3:GetObject".to_owned());
     }
-    let also = match effect {
+    let implied_pairs = match effect {
         Effect::Allow => {
-            s3_statements.retain(|action| DECIDED_BY.iter().all(|it| it.1 != action));
-            if let Some((deciding, implied)) = DECIDED_BY
-                .iter()
-                .find(|it| has(&s3_statements, it.1) && !has(&s3_statements, it.0))
-            {
+            s3_actions.retain(|action| AUTHORIZED_BY.iter().all(|it| it.1 != action));
+            if let Some((deciding, implied)) = AUTHORIZED_BY.iter().find(|it| {
+                matches_any_pattern(&s3_actions, it.1) && !matches_any_pattern(&s3_actions, it.0)
+            }) {
                 return Err(TranslationError::Wildcard { implied, deciding });
             }
             &ALSO_ALLOWED[..]
         }
         Effect::Deny => &ALSO_DENIED[..],
     };
-    for (deciding, implied) in DECIDED_BY.iter().chain(also) {
-        if has(&s3_statements, deciding) && !has(&s3_statements, implied) {
-            s3_statements.insert((*implied).to_owned());
+    for (deciding, implied) in AUTHORIZED_BY.iter().chain(implied_pairs) {
+        if matches_any_pattern(&s3_actions, deciding) && !matches_any_pattern(&s3_actions, implied)
+        {
+            s3_actions.insert((*implied).to_owned());
         }
     }
-    Ok(s3_statements)
+    Ok(s3_actions)
 }
 
-fn has(patterns: &Patterns, action: &str) -> bool {
+fn matches_any_pattern(patterns: &Patterns, action: &str) -> bool {
     patterns.iter().any(|it| action_matches(it, action))
 }
 

@@ -45,19 +45,19 @@ pub async fn pause_notice(
         .then(|| format!("the worker is paused: run `holdfast admin worker resume {worker}`")))
 }
 
-/// Returns the region of each running worker process. `first` is the cluster's first region, which
+/// Returns the region of each running worker process. `first_region` is the cluster's first region, which
 /// is assumed for a process that reports none.
 pub fn regions_with_workers<'a>(
     processes: &'a [ProcessHeartbeat],
-    first: &'a Region,
+    first_region: &'a Region,
 ) -> impl Iterator<Item = &'a Region> {
     processes
         .iter()
         .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker)
-        .map(move |it| it.process.region.as_ref().unwrap_or(first))
+        .map(move |it| it.process.region.as_ref().unwrap_or(first_region))
 }
 
-fn count(number: usize, noun: &str) -> String {
+fn count_with_noun(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
@@ -73,7 +73,7 @@ async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>,
     for link in engine.metadata.links(None).await? {
         links.insert(Some(link.name.clone()), link.without_temporary_key());
         if link.settings.is_temporary {
-            let _reported_by_its_jobs = engine.open_link(link).await;
+            let _error_is_reported_by_the_jobs = engine.open_link(link).await;
         }
     }
     Ok(links)
@@ -181,7 +181,10 @@ impl Worker for ImportWorker {
     }
 
     fn doing(&self) -> String {
-        format!("working on {}", count(self.running.len(), "bucket"))
+        format!(
+            "working on {}",
+            count_with_noun(self.running.len(), "bucket")
+        )
     }
 
     fn advance(&self) -> Option<ProgressCounts> {
@@ -314,7 +317,7 @@ impl Worker for LinkWorker {
         format!(
             "sending to {} of {}",
             self.jobs.running(),
-            count(self.routes, "destination")
+            count_with_noun(self.routes, "destination")
         )
     }
 }

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_is_the_kind_of_place_that_it_is() {
+    fn addresses_are_classified() {
         for (kind, addresses) in [
             (
                 Reach::Public,
@@ -154,9 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn only_public_places_are_allowed_by_themselves() {
+    fn only_public_addresses_are_allowed_by_default() {
         let ip = |text: &str| -> IpAddr { text.parse().unwrap() };
-        let nothing = Allowance::default();
+        let public_only = Allowance::default();
         let all = Allowance {
             private: true,
             loopback: true,
@@ -167,33 +167,33 @@ mod tests {
                 "10.0.0.1",
                 Allowance {
                     private: true,
-                    ..nothing
+                    ..public_only
                 },
             ),
             (
                 "127.0.0.1",
                 Allowance {
                     loopback: true,
-                    ..nothing
+                    ..public_only
                 },
             ),
             (
                 "169.254.169.254",
                 Allowance {
                     link_local: true,
-                    ..nothing
+                    ..public_only
                 },
             ),
         ] {
             let ip = ip(address);
-            assert!(!nothing.admits(ip), "{address}");
+            assert!(!public_only.admits(ip), "{address}");
             assert!(allowance.admits(ip), "{address}");
             for other in ["10.0.0.1", "127.0.0.1", "169.254.169.254"] {
                 let other_ip = other.parse().unwrap();
                 assert_eq!(allowance.admits(other_ip), other == address, "{other}");
             }
         }
-        assert!(nothing.admits(ip("8.8.8.8")));
+        assert!(public_only.admits(ip("8.8.8.8")));
         assert!(!all.admits(ip("0.0.0.0")) && !all.admits(ip("224.0.0.1")));
     }
 }

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_reads_of_a_long_message_share_few_reads_of_the_socket() {
+    async fn long_message_needs_few_socket_reads() {
         let sent: Vec<u8> = (0..4 * BUFFER_BYTES).map(|at| (at % 251) as u8).collect();
         let mut stream = Buffered::new(Counted(&sent, 0));
         let (mut received, mut piece) = (Vec::new(), [0; 4000]);

@@ -79,7 +79,7 @@ pub async fn fetch_following(
         wire: wire.clone(),
         request: with_common_headers(request, body)?,
     };
-    let all = async {
+    let follow_redirects = async {
         for _ in 0..=MAX_REDIRECTS {
             let response = exchange((&hop.url, &hop.wire, allowance), hop.request.clone()).await?;
             let is_redirect = match response.status().as_u16() {
@@ -101,7 +101,7 @@ pub async fn fetch_following(
             "there are more than {MAX_REDIRECTS} in a row"
         )))
     };
-    let result = tokio::time::timeout(DEADLINE, all).await;
+    let result = tokio::time::timeout(DEADLINE, follow_redirects).await;
     result.map_err(|_| PostError::Late(DEADLINE))?
 }
 
@@ -121,11 +121,11 @@ impl Hop {
         let is_same_host = from.host().eq_ignore_ascii_case(to.host());
         let is_same_origin =
             is_same_host && (from.is_tls(), from.port()) == (to.is_tls(), to.port());
-        let is_foreign = credentials == Credentials::FirstOrigin && !is_same_origin;
-        if !to.is_tls() && (from.is_tls() || is_foreign && !is_same_host) {
+        let must_withhold_credentials = credentials == Credentials::FirstOrigin && !is_same_origin;
+        if !to.is_tls() && (from.is_tls() || must_withhold_credentials && !is_same_host) {
             return Err(format!("it leads to {} without HTTPS", to.authority()));
         }
-        if is_foreign {
+        if must_withhold_credentials {
             if self.request.method() != Method::GET {
                 return Err(format!("it would send credentials to {}", to.authority()));
             }

@@ -125,7 +125,7 @@ pub async fn dial(
             _ => proxy.tunnel(format!("{host}:{port}")).await,
         };
     }
-    let mut last = None;
+    let mut last_error = None;
     for ip in addresses.await? {
         let address = SocketAddr::new(ip, port);
         let connected = match proxy.filter(|it| it.is_for_address(ip)) {
@@ -137,10 +137,10 @@ pub async fn dial(
         };
         match connected {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    Err(last.unwrap_or_else(|| no_address(host)))
+    Err(last_error.unwrap_or_else(|| no_address(host)))
 }
 
 /// Returns the allowed addresses of `host`. The list is never empty.
@@ -198,13 +198,13 @@ mod tests {
 
     /// A fake network that returns scripted lookup results in order, and records the addresses that
     /// were dialled.
-    struct Script {
+    struct ScriptedNet {
         answers: Mutex<Vec<Vec<&'static str>>>,
         dialled: Mutex<Vec<String>>,
         refuses: &'static [&'static str],
     }
 
-    impl Script {
+    impl ScriptedNet {
         fn new(answers: &[&[&'static str]]) -> Self {
             let mut answers: Vec<_> = answers.iter().map(|answer| answer.to_vec()).collect();
             answers.reverse();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[boxed]
-    impl Net for Script {
+    impl Net for ScriptedNet {
         async fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<IpAddr>> {
             let answer = self.answers.lock().unwrap().pop();
             let answer = answer.ok_or(io::ErrorKind::NotFound)?;
@@ -237,24 +237,24 @@ mod tests {
         }
     }
 
-    async fn reached(net: &Script, host: &str, allowance: Allowance) -> bool {
+    async fn can_dial(net: &ScriptedNet, host: &str, allowance: Allowance) -> bool {
         dial(net, host, 80, allowance).await.is_ok()
     }
 
-    const NOTHING: Allowance = Allowance {
+    const PUBLIC_ONLY: Allowance = Allowance {
         private: false,
         loopback: false,
         link_local: false,
     };
 
     #[tokio::test]
-    async fn a_name_that_changes_its_mind_reaches_nothing() {
+    async fn dns_rebinding_does_not_reach_a_blocked_address() {
         // DNS rebinding: the first lookup returns a public address, and later lookups return local
         // ones.
-        let net = Script::new(&[&["8.8.8.8"], &["127.0.0.1"], &["169.254.169.254"]]);
-        assert!(reached(&net, "rebind.example", NOTHING).await);
-        assert!(!reached(&net, "rebind.example", NOTHING).await);
-        assert!(!reached(&net, "rebind.example", NOTHING).await);
+        let net = ScriptedNet::new(&[&["8.8.8.8"], &["127.0.0.1"], &["169.254.169.254"]]);
+        assert!(can_dial(&net, "rebind.example", PUBLIC_ONLY).await);
+        assert!(!can_dial(&net, "rebind.example", PUBLIC_ONLY).await);
+        assert!(!can_dial(&net, "rebind.example", PUBLIC_ONLY).await);
         assert_eq!(
             net.dialled(),
             ["8.8.8.8:80"],
@@ -263,16 +263,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_several_addresses_only_the_good_ones_are_tried() {
-        let mut net = Script::new(&[&["10.0.0.1", "8.8.8.8", "::1", "8.8.4.4"]]);
+    async fn only_allowed_addresses_are_dialled() {
+        let mut net = ScriptedNet::new(&[&["10.0.0.1", "8.8.8.8", "::1", "8.8.4.4"]]);
         net.refuses = &["8.8.8.8"];
-        assert!(reached(&net, "both.example", NOTHING).await);
+        assert!(can_dial(&net, "both.example", PUBLIC_ONLY).await);
         assert_eq!(net.dialled(), ["8.8.8.8:80", "8.8.4.4:80"]);
     }
 
     #[tokio::test]
-    async fn a_literal_address_is_judged_like_any_other() {
-        let net = Script::new(&[]);
+    async fn ip_literals_are_checked_too() {
+        let net = ScriptedNet::new(&[]);
         for host in [
             "127.0.0.1",
             "::1",
@@ -281,34 +281,34 @@ mod tests {
             "::ffff:127.0.0.1",
             "0.0.0.0",
         ] {
-            let refused = dial(&net, host, 80, NOTHING).await.err().unwrap();
+            let refused = dial(&net, host, 80, PUBLIC_ONLY).await.err().unwrap();
             assert!(matches!(refused, DialError::Blocked { .. }), "{host}");
         }
         assert!(net.dialled().is_empty());
         let loopback = Allowance {
             loopback: true,
-            ..NOTHING
+            ..PUBLIC_ONLY
         };
-        assert!(reached(&net, "127.0.0.1", loopback).await);
-        assert!(!reached(&net, "0.0.0.0", loopback).await);
+        assert!(can_dial(&net, "127.0.0.1", loopback).await);
+        assert!(!can_dial(&net, "0.0.0.0", loopback).await);
     }
 
     #[tokio::test]
-    async fn who_has_no_address_is_said_so() {
-        let net = Script::new(&[&[]]);
-        let empty = dial(&net, "nowhere.example", 80, NOTHING).await;
+    async fn a_host_without_addresses_is_a_resolve_error() {
+        let net = ScriptedNet::new(&[&[]]);
+        let empty = dial(&net, "nowhere.example", 80, PUBLIC_ONLY).await;
         assert_matches!(empty.err(), Some(DialError::Resolve { .. }));
-        let unknown = dial(&net, "nowhere.example", 80, NOTHING).await;
+        let unknown = dial(&net, "nowhere.example", 80, PUBLIC_ONLY).await;
         assert_matches!(unknown.err(), Some(DialError::Resolve { .. }));
     }
 
     #[tokio::test]
-    async fn numbers_that_a_resolver_takes_for_addresses_are_judged_too() {
+    async fn numeric_host_names_are_checked_after_resolution() {
         // 2130706433 and 0x7f.1 do not parse as IP literals here. `getaddrinfo` converts them, and
         // its result is checked.
         for host in ["2130706433", "0x7f.1", "localhost"] {
             assert!(!matches!(
-                dial(&SystemNet, host, 1, NOTHING).await,
+                dial(&SystemNet, host, 1, PUBLIC_ONLY).await,
                 Ok(_) | Err(DialError::Connect { .. })
             ));
         }

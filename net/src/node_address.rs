@@ -23,7 +23,7 @@ pub struct NodeAddressError {
 }
 
 impl NodeAddress {
-    const PORT: u16 = 9100;
+    const DEFAULT_PORT: u16 = 9100;
 }
 
 impl FromStr for NodeAddress {
@@ -47,7 +47,7 @@ impl FromStr for NodeAddress {
         let with_port = if has_port(plain) {
             plain.to_owned()
         } else {
-            format!("{plain}:{}", Self::PORT)
+            format!("{plain}:{}", Self::DEFAULT_PORT)
         };
         let url = HttpUrl::parse(&format!("http://{with_port}"));
         let url = url.map_err(|_| invalid())?;

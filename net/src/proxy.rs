@@ -45,7 +45,7 @@ impl OutboundProxy {
     }
 
     pub(crate) fn is_for_host(&self, host: &str) -> bool {
-        !is_within(host, &self.direct_domains)
+        !is_in_domains(host, &self.direct_domains)
     }
 
     /// Returns whether `ip` is reached through the proxy. Loopback and link-local addresses bypass
@@ -58,7 +58,7 @@ impl OutboundProxy {
     }
 
     pub(crate) fn resolves(&self, host: &str) -> bool {
-        is_within(host, &self.resolved_domains)
+        is_in_domains(host, &self.resolved_domains)
     }
 
     /// Opens a tunnel to `HOST:PORT`.
@@ -118,7 +118,7 @@ async fn read_status(stream: &mut BufReader<Box<dyn Stream>>) -> io::Result<u16>
     status.ok_or_else(invalid)
 }
 
-fn is_within(host: &str, domains: &[String]) -> bool {
+fn is_in_domains(host: &str, domains: &[String]) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     // With other characters in the name, a proxy could parse it as a different host.
     let is_name = host

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_taken_apart() {
+    fn urls_are_parsed_into_their_parts() {
         let url = HttpUrl::parse("https://events.example/hook?a=b").unwrap();
         assert!(url.is_tls());
         assert_eq!((url.host(), url.port()), ("events.example", 443));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused() {
+    fn invalid_urls_are_rejected() {
         let long = format!("http://h/{}", "a".repeat(MAX_URL_LEN));
         for bad in [
             "",

@@ -239,13 +239,13 @@ mod tests {
     use crate::trust::Names;
 
     /// Starts a TLS server that sends a greeting to each client.
-    async fn hello() -> (String, CertificateDer<'static>) {
+    async fn start_server() -> (String, CertificateDer<'static>) {
         let params = CertificateParams::new(vec!["store.example".to_owned()]).unwrap();
-        let (address, certificate) = hello_as(params).await;
+        let (address, certificate) = start_server_with(params).await;
         (address, certificate.der().clone())
     }
 
-    async fn hello_as(params: CertificateParams) -> (String, Certificate) {
+    async fn start_server_with(params: CertificateParams) -> (String, Certificate) {
         let signing_key = KeyPair::generate().unwrap();
         let cert = params.self_signed(&signing_key).unwrap();
         let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
@@ -270,26 +270,26 @@ mod tests {
         (address, cert)
     }
 
-    async fn said_by(address: &str, trust: Trust, host: &str) -> io::Result<String> {
+    async fn read_greeting(address: &str, trust: Trust, host: &str) -> io::Result<String> {
         let wire = Wire::trusting(trust, host).unwrap();
         let mut stream = wire.connect(address).await?;
-        let mut said = String::new();
-        stream.read_to_string(&mut said).await?;
-        Ok(said)
+        let mut greeting = String::new();
+        stream.read_to_string(&mut greeting).await?;
+        Ok(greeting)
     }
 
     #[tokio::test]
-    async fn only_a_server_that_is_trusted_by_that_name_is_talked_to() {
-        let (address, certificate) = hello().await;
+    async fn server_needs_a_trusted_certificate_for_the_requested_name() {
+        let (address, certificate) = start_server().await;
         let trust = |certificate: &CertificateDer<'static>| {
             Trust::new(vec![certificate.clone()], Names::Checked).unwrap()
         };
-        let said = said_by(&address, trust(&certificate), "store.example").await;
-        assert_eq!(said.unwrap(), "hello");
-        let other_name = said_by(&address, trust(&certificate), "other.example").await;
+        let greeting = read_greeting(&address, trust(&certificate), "store.example").await;
+        assert_eq!(greeting.unwrap(), "hello");
+        let other_name = read_greeting(&address, trust(&certificate), "other.example").await;
         assert!(other_name.is_err(), "another name than the certificate's");
-        let (_, another) = hello().await;
-        let not_trusted = said_by(&address, trust(&another), "store.example").await;
+        let (_, another) = start_server().await;
+        let not_trusted = read_greeting(&address, trust(&another), "store.example").await;
         assert!(
             not_trusted.is_err(),
             "a certificate that nobody vouches for"
@@ -299,22 +299,22 @@ mod tests {
     /// Uses a certificate like those from `openssl req -x509`: a self-signed authority whose name
     /// matches no host.
     #[tokio::test]
-    async fn a_server_is_known_by_the_certificate_in_the_file() {
+    async fn a_certificate_pinned_in_a_file_is_accepted_under_any_name() {
         let mut params = CertificateParams::new(vec![]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let (address, certificate) = hello_as(params).await;
+        let (address, certificate) = start_server_with(params).await;
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("tls.crt");
         std::fs::write(&file, certificate.pem()).unwrap();
         let trust = Trust::of_file(&file).unwrap();
         assert_eq!(
-            said_by(&address, trust, "127.0.0.1").await.unwrap(),
+            read_greeting(&address, trust, "127.0.0.1").await.unwrap(),
             "hello"
         );
         let CertifiedKey { cert, .. } = generate_simple_self_signed(["h".to_owned()]).unwrap();
         std::fs::write(&file, cert.pem()).unwrap();
         let trust = Trust::of_file(&file).unwrap();
-        assert!(said_by(&address, trust, "127.0.0.1").await.is_err());
+        assert!(read_greeting(&address, trust, "127.0.0.1").await.is_err());
         std::fs::write(&file, "no certificate").unwrap();
         let refused = Trust::of_file(&file).unwrap_err().to_string();
         assert!(
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_can_not_be_in_a_certificate_is_said_so() {
+    fn invalid_server_names_are_rejected() {
         let CertifiedKey { cert, .. } = generate_simple_self_signed(["h".to_owned()]).unwrap();
         let trust = || Trust::new(vec![cert.der().clone()], Names::Checked).unwrap();
         assert!(Wire::trusting(trust(), "a b").is_err());

@@ -112,7 +112,7 @@ impl SharedPause {
 
     /// Returns the service's error text, if it has been throttling all requests of one method for
     /// at least `REPORT_AFTER`.
-    pub(crate) fn lasting_cause(&self) -> Option<String> {
+    pub(crate) fn persistent_throttling_cause(&self) -> Option<String> {
         let state = self.0.lock();
         let refusals = state.as_ref()?.refusals.values();
         let lasting = refusals.filter(|it| it.is_recent() && it.until >= it.since + REPORT_AFTER);

@@ -152,7 +152,7 @@ impl HttpTransport {
 
     /// Returns whether the bucket goes into the host name. With TLS, a name with a dot would not
     /// match a wildcard certificate.
-    fn is_in_host(&self, bucket: &str) -> bool {
+    fn is_bucket_in_host_name(&self, bucket: &str) -> bool {
         self.is_virtual_hosted
             && (is_label(bucket) || !self.connector.url.is_tls() && bucket.split('.').all(is_label))
     }
@@ -161,7 +161,7 @@ impl HttpTransport {
         let known = self.by_bucket.lock().get(bucket).cloned();
         match known {
             Some(host) => Ok(host),
-            None if self.is_in_host(bucket) => self.set_host(bucket, None),
+            None if self.is_bucket_in_host_name(bucket) => self.set_host(bucket, None),
             None => Ok(Arc::clone(&self.configured)),
         }
     }
@@ -174,7 +174,7 @@ impl HttpTransport {
             Some(region) => regional_host(url.host(), configured, region),
             None => url.host().to_owned(),
         };
-        if self.is_in_host(bucket) {
+        if self.is_bucket_in_host_name(bucket) {
             name = format!("{bucket}.{name}");
         }
         let scheme = if url.is_tls() { "https" } else { "http" };
@@ -227,7 +227,7 @@ impl HttpTransport {
     async fn follow_region(
         &self,
         bucket: &str,
-        used: &Host,
+        used_host: &Host,
         response: Response<Body>,
     ) -> Result<Response<Body>, Error> {
         let (head, body) = response.into_parts();
@@ -236,17 +236,17 @@ impl HttpTransport {
         let region = header
             .and_then(|it| Some(it.to_str().ok()?.to_owned()))
             .or_else(|| xml::texts(&text, "Error", "Region").ok()?.pop())
-            .filter(|it| is_label(it) && (*it != used.region || head.status.is_redirection()));
+            .filter(|it| is_label(it) && (*it != used_host.region || head.status.is_redirection()));
         if let Some(region) = region {
             let host = self.set_host(bucket, Some(&region))?;
-            if host.region != used.region || host.origin != used.origin {
+            if host.region != used_host.region || host.origin != used_host.origin {
                 return Err(Error::Connection(format!("redirected to region {region}")));
             }
         }
         if head.status.is_redirection() {
             return Err(Error::Invalid(format!(
                 "{}: the bucket is not served at {}. Use the address of its region, or --remote-addressing virtual",
-                head.status, used.origin
+                head.status, used_host.origin
             )));
         }
         Ok(Response::from_parts(
@@ -277,7 +277,7 @@ impl Transport for HttpTransport {
         let target = request.uri().to_string();
         let (bucket, rest) = split_bucket(&target);
         let host = self.host_of(bucket)?;
-        let url = match self.is_in_host(bucket) {
+        let url = match self.is_bucket_in_host_name(bucket) {
             true => format!("{}/{rest}", host.origin),
             false => format!("{}{target}", host.origin),
         };

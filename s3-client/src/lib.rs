@@ -85,7 +85,7 @@ impl Client {
     /// Returns the service's error text, if its throttling has been delaying background requests
     /// for a long time.
     pub fn throttling(&self) -> Option<String> {
-        self.backoff.lasting_cause()
+        self.backoff.persistent_throttling_cause()
     }
 
     /// Returns the transport, for a wrapper to delegate to.

@@ -77,7 +77,8 @@ impl Client {
     #[boxed]
     pub async fn buckets(&self) -> Result<Vec<String>, Error> {
         const ROOT: &str = "ListAllMyBucketsResult";
-        let (mut names, mut seen, mut token) = (BTreeSet::new(), HashSet::new(), None::<String>);
+        let (mut names, mut seen_tokens, mut token) =
+            (BTreeSet::new(), HashSet::new(), None::<String>);
         // AWS requires a page size from accounts whose bucket quota was raised. Other services may
         // refuse the parameter, and are then asked again without it.
         let mut page_len = Some("1000");
@@ -100,7 +101,7 @@ impl Client {
             if is_last || token.as_deref().is_none_or(str::is_empty) {
                 return Ok(names.into_iter().collect());
             }
-            if !seen.insert(token.clone()) || seen.len() > MAX_BUCKET_PAGES {
+            if !seen_tokens.insert(token.clone()) || seen_tokens.len() > MAX_BUCKET_PAGES {
                 return Err(Error::invalid(
                     "the list of buckets does not end: name the buckets instead",
                 ));
@@ -167,7 +168,7 @@ fn parse(text: &str, versions: bool) -> Result<Page, Error> {
         match node.tag_name().name() {
             "CommonPrefixes" => page.prefixes.push(name(node, "Prefix")?),
             "Contents" | "Version" | "DeleteMarker" => {
-                let entry = listed(node)
+                let entry = parse_entry(node)
                     .ok_or_else(|| Error::invalid("a listed object has no valid size or date"))?;
                 page.keys.entry(name(node, "Key")?).or_default().push(entry);
             }
@@ -195,7 +196,7 @@ fn parse(text: &str, versions: bool) -> Result<Page, Error> {
     Ok(page)
 }
 
-fn listed(node: Node<'_, '_>) -> Option<Listed> {
+fn parse_entry(node: Node<'_, '_>) -> Option<Listed> {
     let is_marker = node.tag_name().name() == "DeleteMarker";
     let date = DateTime::from_str(child(node, "LastModified")?, Format::DateTimeWithOffset).ok()?;
     let object_field = |name| child(node, name).filter(|_| !is_marker);
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn another_document_is_not_an_empty_listing() {
+    fn an_unexpected_document_is_an_error_and_not_an_empty_listing() {
         for text in [
             "",
             "<html></html>",

@@ -126,28 +126,28 @@ impl Request {
     /// Any status other than 2xx is an error.
     #[boxed]
     pub async fn send_document(self, document: Bytes) -> Result<Response, Error> {
-        self.retried(Some(document)).await
+        self.send_with_retries(Some(document)).await
     }
 
     /// Sends a read. A 400 response to a HEAD has no error code, so a GET finds out whether it
     /// means throttling, an expired key or a rejected request.
     async fn read(&self) -> Result<Response, Error> {
-        match self.retried(None).await {
+        match self.send_with_retries(None).await {
             Err(error) if self.method == Method::HEAD && error.status() == Some(400) => {
                 let get = Self {
                     method: Method::GET,
                     ..self.clone()
                 };
-                drop(get.retried(None).await?);
-                self.retried(None).await
+                drop(get.send_with_retries(None).await?);
+                self.send_with_retries(None).await
             }
             result => result,
         }
     }
 
-    async fn retried(&self, document: Option<Bytes>) -> Result<Response, Error> {
+    async fn send_with_retries(&self, document: Option<Bytes>) -> Result<Response, Error> {
         let mut pauses = RETRY_AFTER_MS.iter().filter(|_| self.method.is_safe());
-        let (len, mut throttled) = (document.as_ref().map(|it| it.len() as u64), 0);
+        let (len, mut throttled_retries) = (document.as_ref().map(|it| it.len() as u64), 0);
         loop {
             let (began, body) = (Instant::now(), stream::iter(document.clone().map(Ok)));
             let error = match self.exchange(len, body.boxed()).await {
@@ -156,9 +156,9 @@ impl Request {
             };
             match (&error, pauses.next()) {
                 (Error::Throttled { .. }, _)
-                    if self.client.is_background && throttled < THROTTLED_RETRIES =>
+                    if self.client.is_background && throttled_retries < THROTTLED_RETRIES =>
                 {
-                    throttled += 1
+                    throttled_retries += 1
                 }
                 (
                     Error::Throttled {

@@ -335,9 +335,9 @@ fn list(folder: &CertsFolder, as_json: bool) -> anyhow::Result<String> {
     if as_json {
         return Ok(format!("{}\n", serde_json::to_string(&views)?));
     }
-    let is_old =
+    let needs_renewal =
         |it: &CertificateView| it.folder.is_some() && matches!(it.state, "ended" | "to be renewed");
-    let note = if views.iter().any(is_old) {
+    let note = if views.iter().any(needs_renewal) {
         "These dates do not include renewals by the workers. `holdfast admin status` reports a certificate that expires.\n"
     } else {
         ""

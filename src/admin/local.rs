@@ -126,9 +126,9 @@ impl<'a> Local<'a> {
             .as_ref()
             .is_some_and(|it| it.is_packaged_default);
         if is_packaged_default && self.variables.contains_key(ACCESS_KEY) {
-            let other = self.listener_of(None);
-            if other.0 != address && is_open(other.0) {
-                (address, certificate) = other;
+            let default_listener = self.listener_of(None);
+            if default_listener.0 != address && is_open(default_listener.0) {
+                (address, certificate) = default_listener;
             }
         }
         let scheme = certificate.as_ref().map_or("http", |_| "https");
@@ -141,8 +141,10 @@ impl<'a> Local<'a> {
             from_environment.or_else(|| service?.variables.get(name))
         };
         let config = service.map(|it| it.config.clone()).unwrap_or_default();
-        let named = variable("HOLDFAST_ADMIN_LISTEN").and_then(|it| listener(it).ok());
-        let address = named.or(config.admin.listen).unwrap_or(ADMIN_LISTEN);
+        let from_variable = variable("HOLDFAST_ADMIN_LISTEN").and_then(|it| listener(it).ok());
+        let address = from_variable
+            .or(config.admin.listen)
+            .unwrap_or(ADMIN_LISTEN);
         let file = |name| variable(name).map(Into::into);
         let tls = TlsConfig::with_environment(file(TLS_CERT), file(TLS_KEY), config.tls);
         (reachable(address), tls.cert)

@@ -197,8 +197,8 @@ async fn restore_into(
     // refuses to start with another. Skip this for a cluster's metadata, which is recognized by
     // having storage nodes.
     let mut tables = restored.info.tables.iter();
-    let is_of_cluster = tables.any(|(name, rows, _)| name == "nodes" && *rows > 0);
-    if let (Some(cluster), false) = (restored.info.cluster, is_of_cluster) {
+    let is_cluster_metadata = tables.any(|(name, rows, _)| name == "nodes" && *rows > 0);
+    if let (Some(cluster), false) = (restored.info.cluster, is_cluster_metadata) {
         let data = match data.take() {
             Some(data) => data,
             None => DataFolder::lock(root)?,

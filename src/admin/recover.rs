@@ -116,9 +116,9 @@ pub(super) async fn backup_from_drives(
     to: &Path,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let mut new = create_output(to)?;
-    let is_sealed = manifest.pieces.iter().any(|piece| piece.seal.is_some());
-    let keys = match is_sealed {
+    let mut output = create_output(to)?;
+    let is_encrypted = manifest.pieces.iter().any(|piece| piece.seal.is_some());
+    let keys = match is_encrypted {
         true => {
             let minio_key = Variables::from_process().with_env_file()?.kms_key()?;
             Some(
@@ -135,18 +135,19 @@ pub(super) async fn backup_from_drives(
         store,
         keys,
     };
-    let (written, total) = (new.file.try_clone()?, manifest.bytes);
+    let (written, total) = (output.file.try_clone()?, manifest.bytes);
     let _progress = Progress::poll(as_json, move || {
         let done = written.metadata().map_or(0, |file| file.len());
         Position::bytes("reading the backup", done, total)
     });
     for (number, piece) in manifest.pieces.iter().enumerate() {
         source
-            .read(piece, &mut new.file)
+            .read(piece, &mut output.file)
             .await
             .with_context(|| format!("piece {} of {}", number + 1, manifest.pieces.len()))?;
     }
-    new.finish()
+    output
+        .finish()
         .with_context(|| format!("can't create {}", to.display()))
 }
 
@@ -300,11 +301,11 @@ impl BlobReader {
 
     /// Lists a blob's fragments on a drive.
     async fn fragments(&self, drive: DriveId, blob: BlobId) -> anyhow::Result<Vec<FragmentId>> {
-        let mut after = just_before(blob)?;
+        let mut after = last_id_before(blob)?;
         let mut matching = Vec::new();
         loop {
-            let page = self.store.list(drive, Some(&after), PAGE).await?;
-            let is_last = page.len() < PAGE;
+            let page = self.store.list(drive, Some(&after), PAGE_LEN).await?;
+            let is_last = page.len() < PAGE_LEN;
             for id in page {
                 if id.blob > blob {
                     return Ok(matching);
@@ -322,7 +323,7 @@ impl BlobReader {
 }
 
 /// Returns an id that sorts just before all fragments of a blob.
-fn just_before(blob: BlobId) -> anyhow::Result<FragmentId> {
+fn last_id_before(blob: BlobId) -> anyhow::Result<FragmentId> {
     let before = u128::from_be_bytes(*blob.as_bytes()).saturating_sub(1);
     Ok(FragmentId {
         blob: BlobId::from_bytes(before.to_be_bytes()),
@@ -346,14 +347,14 @@ where
 }
 
 /// Fragments per list request.
-const PAGE: usize = 64;
+const PAGE_LEN: usize = 64;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_file_takes_one_run_at_a_time() {
+    fn a_second_run_cannot_write_the_same_output_file() {
         let folder = tempfile::tempdir().unwrap();
         let to = folder.path().join("backup");
         let refusal = || create_output(&to).map(drop).unwrap_err().to_string();

@@ -179,25 +179,25 @@ fn step_message(step: &Step) -> String {
     }
 }
 
-fn node_view(it: NewCluster) -> NodeView {
+fn node_view(cluster: NewCluster) -> NodeView {
     NodeView {
-        name: it.node.name,
-        zone: it.node.zone,
-        address: it.node.address,
-        region: it.region.to_string(),
-        drives: it.drives,
-        shared_disk: it.shared_disk,
+        name: cluster.node.name,
+        zone: cluster.node.zone,
+        address: cluster.node.address,
+        region: cluster.region.to_string(),
+        drives: cluster.drives,
+        shared_disk: cluster.shared_disk,
     }
 }
 
 /// Returns instructions for configuring each process of the new cluster.
-fn cluster_instructions(it: &NewCluster, url: &PostgresUrl, data: &Path) -> String {
+fn cluster_instructions(cluster: &NewCluster, url: &PostgresUrl, data: &Path) -> String {
     let NewCluster {
         region,
         node,
         drives,
         shared_disk,
-    } = it;
+    } = cluster;
     let region = match region.as_str() {
         DEFAULT_REGION => String::new(),
         region => format!("[cluster]\nregion = \"{region}\"\n\n"),
@@ -249,7 +249,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn what_is_said_of_a_node_is_its_configuration() {
+    fn printed_instructions_contain_a_valid_node_configuration() {
         let folder = tempfile::tempdir().unwrap();
         let new_cluster = NewCluster {
             region: Region::parse("eu-west-1").unwrap(),
@@ -271,10 +271,16 @@ mod tests {
         std::fs::write(&file, &text[begin..end]).unwrap();
         let (config, warnings) = Config::read(&file).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
-        let own = config.storage_node;
-        assert_eq!((own.node, own.zone), ("n1".to_owned(), "rack-1".to_owned()));
-        assert_eq!(own.drives, new_cluster.drives);
-        assert_eq!((own.listen.port(), own.shared_disk), (9300, true));
+        let node_config = config.storage_node;
+        assert_eq!(
+            (node_config.node, node_config.zone),
+            ("n1".to_owned(), "rack-1".to_owned())
+        );
+        assert_eq!(node_config.drives, new_cluster.drives);
+        assert_eq!(
+            (node_config.listen.port(), node_config.shared_disk),
+            (9300, true)
+        );
         assert_eq!(config.cluster.region, Some(new_cluster.region));
     }
 }

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_workload_is_all_that_must_be_said() {
+    fn only_the_workload_is_required() {
         let args = parse("get").unwrap();
         assert_eq!(args.workload, Workload::Get);
         assert_eq!(args.sizes(), [1 << 20]);
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mix_names_its_shares() {
+    fn mixes_are_parsed_and_validated() {
         let all = Mix {
             get: 45,
             head: 30,
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_done_is_refused() {
+    fn invalid_arguments_are_rejected() {
         for line in [
             "range --size 4KiB",
             "range --range-size 0",

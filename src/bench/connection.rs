@@ -179,9 +179,9 @@ impl Endpoint {
 
     fn request(&self, mut call: Call<'_>) -> Result<Request<RequestBody>, Failure> {
         let path = self.path(call.key);
-        let mut more_headers = Vec::new();
+        let mut trailer_headers = Vec::new();
         if let (Either::Right(body), PayloadSigning::Trailer) = (&mut call.body, self.payload) {
-            more_headers = vec![
+            trailer_headers = vec![
                 (
                     "x-amz-decoded-content-length",
                     body.add_trailer().to_string(),
@@ -191,7 +191,7 @@ impl Endpoint {
         }
         let content_sha256 = match (&call.body_sha256, self.payload) {
             (Some(hash), PayloadSigning::Hashed) => hash.as_str(),
-            _ if !more_headers.is_empty() => "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
+            _ if !trailer_headers.is_empty() => "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
             _ => UNSIGNED_PAYLOAD,
         };
         let target = match call.query.as_str() {
@@ -204,13 +204,13 @@ impl Endpoint {
             .method(call.method)
             .uri(&target)
             .header(HOST, &self.host);
-        if !more_headers.is_empty() {
+        if !trailer_headers.is_empty() {
             request = request.header(CONTENT_ENCODING, "aws-chunked");
         }
         if is_empty_put {
             request = request.header(http::header::CONTENT_LENGTH, 0);
         }
-        for (name, value) in more_headers {
+        for (name, value) in trailer_headers {
             request = request.header(name, value);
         }
         if let Some((first, last)) = call.range {
@@ -341,7 +341,7 @@ pub(crate) fn no_response(error: &hyper::Error) -> Failure {
 
 async fn read_error_response(response: Response<Incoming>) -> Failure {
     let status = response.status();
-    let body = tokio::time::timeout(REFUSAL_DEADLINE, small_body(response)).await;
+    let body = tokio::time::timeout(ERROR_BODY_DEADLINE, small_body(response)).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
     let xml = String::from_utf8_lossy(&body);
     Failure::Refused {
@@ -358,7 +358,7 @@ async fn read_error_response(response: Response<Incoming>) -> Failure {
 pub(crate) const WRONG_RESPONSE: &str = "(wrong answer)";
 /// Large enough for a page of 1,000 encoded keys of 1,024 bytes.
 const MAX_SMALL_BODY_LEN: usize = 8 << 20;
-const REFUSAL_DEADLINE: Duration = Duration::from_secs(5);
+const ERROR_BODY_DEADLINE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_is_a_path_or_a_host() {
+    fn bucket_is_addressed_by_path_or_virtual_host() {
         let by_path = endpoint("http://s3.example:9000/", "b", Addressing::Path).unwrap();
         assert_eq!(by_path.address, "s3.example:9000");
         assert_eq!(by_path.host, "s3.example:9000");
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_buckets_that_can_not_be_are_refused() {
+    fn invalid_urls_and_bucket_names_are_rejected() {
         for url in [
             "",
             "h:1",
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_signed_and_says_what_it_wants() {
+    fn request_has_its_query_range_and_signature() {
         let endpoint = endpoint("http://h:1", "b", Addressing::Path).unwrap();
         let mut call = Call::new(Method::GET, Some("k")).query("partNumber=1".to_owned());
         call.range = Some((5, 9));
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_are_found_or_not() {
+    fn only_complete_xml_elements_are_found() {
         let xml = "<Error><Code>NoSuchKey</Code><Message>m</Message></Error>";
         assert_eq!(element(xml, "Code"), Some("NoSuchKey"));
         assert_eq!(element(xml, "Key"), None);

@@ -120,22 +120,25 @@ impl Check<'_> {
     /// Checks the next received bytes. The error describes the mismatch.
     pub(crate) fn next(&mut self, mut arrived: &[u8]) -> Result<(), String> {
         while !arrived.is_empty() {
-            let mut within = self.rest.start
+            let mut piece_range = self.rest.start
                 ..self
                     .rest
                     .end
                     .min(self.rest.start.saturating_add(arrived.len() as u64));
-            let Some(piece) = self.content.take(&mut within) else {
+            let Some(piece) = self.content.take(&mut piece_range) else {
                 return Err(format!("more than the {} bytes requested", self.rest.end));
             };
-            let (now, later) = arrived.split_at(piece.len());
-            if now != piece {
-                let differs = now.iter().zip(&piece).position(|(one, other)| one != other);
+            let (received, remaining) = arrived.split_at(piece.len());
+            if received != piece {
+                let differs = received
+                    .iter()
+                    .zip(&piece)
+                    .position(|(one, other)| one != other);
                 let at = self.rest.start + differs.unwrap_or(0) as u64;
                 return Err(format!("wrong data from byte {at}"));
             }
             self.rest.start += piece.len() as u64;
-            arrived = later;
+            arrived = remaining;
         }
         Ok(())
     }
@@ -253,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_follows_from_key_and_length() {
+    fn content_is_determined_by_key_and_length() {
         let pattern = Pattern::new();
         let one = bytes_of(&pattern.object("k", 100_000), 0..100_000);
         assert_eq!(
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn every_range_is_that_part_of_the_whole() {
+    fn ranges_match_the_whole_object() {
         let len = PATTERN_LEN as u64 * 2 + 5;
         let content = Pattern::new().object("some/key", len);
         let whole = bytes_of(&content, 0..len);
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_finds_any_wrong_byte_and_any_wrong_end() {
+    fn check_detects_wrong_bytes_and_wrong_lengths() {
         let content = Pattern::new().object("k", 1000);
         let good = bytes_of(&content, 0..1000);
         for piece in [1, 7, 32, 33, 1000] {
@@ -314,8 +317,8 @@ mod tests {
         for at in [0, 20, 31, 32, 999] {
             let mut bad = good.clone();
             bad[at] ^= 1;
-            let said = content.check(0..1000).next(&bad).unwrap_err();
-            assert_eq!(said, format!("wrong data from byte {at}"));
+            let error = content.check(0..1000).next(&bad).unwrap_err();
+            assert_eq!(error, format!("wrong data from byte {at}"));
         }
         let mut short = content.check(0..1000);
         short.next(&good[..999]).unwrap();
@@ -335,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_the_same_bytes_and_says_how_many() {
+    async fn body_has_the_content_and_an_exact_size_hint() {
         let content = Pattern::new().object("k", 1 << 20);
         let body = content.body(10..700_000);
         assert_eq!(body.size_hint().exact(), Some(699_990));

@@ -74,10 +74,10 @@ mod tests {
         values.sort_unstable();
         for per_mille in [1, 10, 500, 900, 990, 999, 1000] {
             let exact = values[(per_mille as usize * values.len()).div_ceil(1000) - 1];
-            let told = histogram.percentile_us(per_mille);
+            let reported = histogram.percentile_us(per_mille);
             assert!(
-                told >= exact && told - exact <= exact / 64,
-                "{told}, {exact}"
+                reported >= exact && reported - exact <= exact / 64,
+                "{reported}, {exact}"
             );
         }
         assert_eq!(histogram.min_us(), values[0]);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_is_as_if_recorded_together() {
+    fn merging_equals_recording_into_one_histogram() {
         let (mut one, mut other, mut both) = Default::default();
         for value in 0..5_000_u64 {
             let value = value * 7919 % 100_000 + 3;
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_recorded_is_nothing_told() {
+    fn an_empty_histogram_reports_zero() {
         let empty = Histogram::default();
         assert_eq!((empty.percentile_us(990), empty.mean_us()), (0, 0));
     }

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_says_size_and_number() {
+    fn keys_contain_the_size_and_number() {
         let object = objects(5).object(3);
         assert_eq!(object.key, "p/1048576/0000000003");
         assert_eq!(object.len, 1 << 20);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_take_turns_and_stay_within_the_objects() {
+    fn reads_rotate_and_ranges_stay_within_the_object() {
         let objects = objects(3);
         let get = Chooser::new(Workload::Get, Mix::default(), 3);
         let steps: Vec<Step> = (0..4).map(|n| get.choose(n, &objects, 0)).collect();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mix_never_meets_an_object_that_is_worked_on() {
+    fn a_mixed_workload_never_picks_an_object_in_use() {
         let mix = Mix {
             get: 40,
             head: 10,
@@ -216,7 +216,7 @@ mod tests {
         let objects = objects(8);
         let chooser = Chooser::new(Workload::Mixed, mix, 8);
         let mut alive: BTreeSet<u64> = (0..8).collect();
-        let mut under_way: Vec<Step> = Vec::new();
+        let mut in_progress: Vec<Step> = Vec::new();
         let mut kinds = [0_u32; 4];
         for number in 0..10_000 {
             let step = chooser.choose(number, &objects, 0);
@@ -232,17 +232,20 @@ mod tests {
                 matches!(other, Step::Get(n) | Step::Head(n) | Step::Put(n) | Step::Delete(n)
                     if *n == object)
             };
-            assert!(!under_way.iter().any(busy), "{step:?} while {under_way:?}");
+            assert!(
+                !in_progress.iter().any(busy),
+                "{step:?} while {in_progress:?}"
+            );
             assert_eq!(alive.contains(&object), kind != 2, "{step:?}");
-            under_way.push(step);
-            if under_way.len() == 4 {
-                let over = under_way.remove((number % 4) as usize);
-                match over {
+            in_progress.push(step);
+            if in_progress.len() == 4 {
+                let finished = in_progress.remove((number % 4) as usize);
+                match finished {
                     Step::Put(object) => drop(alive.insert(object)),
                     Step::Delete(object) => drop(alive.remove(&object)),
                     _ => {}
                 }
-                chooser.done(over, true);
+                chooser.done(finished, true);
             }
         }
         assert!(kinds.iter().all(|&count| count > 500), "{kinds:?}");

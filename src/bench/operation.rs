@@ -150,7 +150,7 @@ impl Executor<'_> {
         let upload = element(&String::from_utf8_lossy(&body), "UploadId")
             .map(encode)
             .ok_or_else(|| Failure::WrongResponse("an upload without an id".to_owned()))?;
-        let done = self.parts_and_complete(object, &upload, stats).await;
+        let done = self.upload_parts_and_complete(object, &upload, stats).await;
         if done.is_err() {
             self.connection.close();
             let call =
@@ -165,7 +165,7 @@ impl Executor<'_> {
         done
     }
 
-    async fn parts_and_complete(
+    async fn upload_parts_and_complete(
         &mut self,
         object: &Object,
         upload: &str,
@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_that_lacks_something_is_noticed() {
+    fn incomplete_or_wrong_list_pages_are_detected() {
         let page = "<ListBucketResult><Contents><Key>b</Key></Contents><Contents><Key>c</Key>\
                     </Contents></ListBucketResult>\n";
         check_page(page, 2, 2, "b").unwrap();

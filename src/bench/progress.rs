@@ -71,7 +71,7 @@ const STEPS: u64 = 1_000_000;
 mod tests {
     use super::*;
 
-    fn seen(secs: u64, done: u64, bytes: u64, failed: u64) -> Sample {
+    fn sample(secs: u64, done: u64, bytes: u64, failed: u64) -> Sample {
         Sample {
             run_time: Duration::from_secs(secs),
             done,
@@ -83,24 +83,30 @@ mod tests {
     #[test]
     fn rates_are_those_since_the_last_reading() {
         assert_eq!(
-            rates(seen(4, 200, 200_000_000, 0), seen(5, 250, 250_000_000, 0)),
+            rates(
+                sample(4, 200, 200_000_000, 0),
+                sample(5, 250, 250_000_000, 0)
+            ),
             "250 done, 50 op/s, 50.0 MB/s"
         );
         assert_eq!(
-            rates(seen(4, 200, 0, 0), seen(5, 250, 0, 3)),
+            rates(sample(4, 200, 0, 0), sample(5, 250, 0, 3)),
             "250 done, 50 op/s, 3 FAILED"
         );
-        assert_eq!(rates(Sample::default(), seen(1, 0, 0, 0)), "0 done, 0 op/s");
+        assert_eq!(
+            rates(Sample::default(), sample(1, 0, 0, 0)),
+            "0 done, 0 op/s"
+        );
     }
 
     #[test]
-    fn the_nearer_end_counts() {
+    fn progress_follows_the_limit_that_is_nearer() {
         let both = StopCondition {
             count: Some(100),
             duration: Some(Duration::from_secs(10)),
         };
-        assert_eq!(share_done(seen(2, 50, 0, 0), both), Some(0.5));
-        assert_eq!(share_done(seen(8, 50, 0, 0), both), Some(0.8));
-        assert_eq!(share_done(seen(20, 50, 0, 0), both), Some(1.0));
+        assert_eq!(share_done(sample(2, 50, 0, 0), both), Some(0.5));
+        assert_eq!(share_done(sample(8, 50, 0, 0), both), Some(0.8));
+        assert_eq!(share_done(sample(20, 50, 0, 0), both), Some(1.0));
     }
 }

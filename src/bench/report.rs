@@ -304,9 +304,9 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_the_same() {
+    fn table_has_the_figures() {
         let table = report().table();
-        for said in [
+        for expected in [
             "10.00",
             "1000.0",
             "750.000 CPU-ms/op",
@@ -315,7 +315,10 @@ mod tests {
             "1 x put FAILED, SlowDown: 503 SlowDown: m",
             "1.50 bytes written",
         ] {
-            assert!(table.contains(said), "{said} is missing in\n{table}");
+            assert!(
+                table.contains(expected),
+                "{expected} is missing in\n{table}"
+            );
         }
     }
 }

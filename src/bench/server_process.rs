@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_texts_are_understood() {
+    fn proc_stat_and_status_are_parsed() {
         let stat = "77 (a ) b) S 1 77 77 0 -1 4194560 2 0 0 0 1234 66 0 0 20 0 9 0 100";
         assert_eq!(cpu_ticks(stat), Some(1300));
         assert_eq!(cpu_ticks("77 (short) S 1"), None);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_process_takes_is_counted_from_the_beginning() {
+    fn cpu_time_and_peak_memory_are_measured() {
         let watch = UsageMeter::begin(&[std::process::id()]).unwrap().unwrap();
         let began = std::time::Instant::now();
         let mut spun = 0_u64;
@@ -173,9 +173,9 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_not_there_is_said_so() {
-        let said = UsageMeter::begin(&[u32::MAX]).unwrap_err().to_string();
-        assert_eq!(said, "can't read /proc/4294967295/stat");
+    fn a_missing_process_is_an_error() {
+        let error = UsageMeter::begin(&[u32::MAX]).unwrap_err().to_string();
+        assert_eq!(error, "can't read /proc/4294967295/stat");
         assert!(UsageMeter::begin(&[]).unwrap().is_none());
     }
 }

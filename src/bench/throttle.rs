@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn each_direction_moves_its_rate() {
+    async fn each_direction_is_limited_to_the_rate() {
         let rate = NonZeroU64::new(8000).unwrap();
         let (near, mut far) = duplex(1 << 20);
         let mut near = Throttled::new(near, rate);

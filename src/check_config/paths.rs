@@ -102,23 +102,29 @@ fn writable_folder(folder: &Path) -> anyhow::Result<()> {
 
 fn peers(config: &Config, role: Option<Role>) -> anyhow::Result<()> {
     let (peers, node) = (&config.peers, &config.storage_node);
-    let unexpired = |identity| config.with_saved_renewal(identity).map(drop);
-    let as_node = || peers.node(&node.node, node.listen).and_then(unexpired);
+    let check_expiry = |identity| config.with_saved_renewal(identity).map(drop);
+    let check_as_node = || peers.node(&node.node, node.listen).and_then(check_expiry);
     match role {
-        Some(Role::Gateway) => peers.client_identity(PeerRole::Gateway).and_then(unexpired),
-        Some(Role::Worker) => peers.client_identity(PeerRole::Worker).and_then(unexpired),
+        Some(Role::Gateway) => peers
+            .client_identity(PeerRole::Gateway)
+            .and_then(check_expiry),
+        Some(Role::Worker) => peers
+            .client_identity(PeerRole::Worker)
+            .and_then(check_expiry),
         Some(Role::Cluster) => {
             peers.require_machine(&node.node)?;
-            as_node()?;
-            peers.client_identity(PeerRole::Gateway).and_then(unexpired)
+            check_as_node()?;
+            peers
+                .client_identity(PeerRole::Gateway)
+                .and_then(check_expiry)
         }
-        Some(_) => as_node(),
+        Some(_) => check_as_node(),
         // Without a role, the check passes if the files are valid for any role.
-        None if node.drives.is_empty() => peers.configured_client_identity().and_then(unexpired),
-        None => as_node().or_else(|error| {
+        None if node.drives.is_empty() => peers.configured_client_identity().and_then(check_expiry),
+        None => check_as_node().or_else(|error| {
             peers
                 .configured_client_identity()
-                .and_then(unexpired)
+                .and_then(check_expiry)
                 .or(Err(error))
         }),
     }

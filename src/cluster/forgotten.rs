@@ -31,10 +31,11 @@ impl ForgottenRegionWatch {
         stop: &CancellationToken,
     ) -> anyhow::Result<Self> {
         let region = metadata.region().clone();
-        let at_start = metadata.forgotten_mark(&region).await?;
+        let mark_at_start = metadata.forgotten_mark(&region).await?;
         let (metadata, stop) = (metadata.clone(), stop.clone());
         let task = tokio::spawn(async move {
-            let changed = stop.run_until_cancelled(wait_until_mark_changes(&metadata, at_start));
+            let changed =
+                stop.run_until_cancelled(wait_until_mark_changes(&metadata, mark_at_start));
             let is_forgotten = changed.await.is_some();
             stop.cancel();
             is_forgotten
@@ -103,11 +104,11 @@ pub(super) async fn are_forgotten(metadata: &Metadata, drives: &[DriveId]) -> an
     Ok(records.iter().any(|it| drives.contains(&it.id)))
 }
 
-async fn wait_until_mark_changes(metadata: &Metadata, at_start: Option<String>) {
+async fn wait_until_mark_changes(metadata: &Metadata, mark_at_start: Option<String>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         match metadata.forgotten_mark(metadata.region()).await {
-            Ok(mark) if mark.is_some() && mark != at_start => return,
+            Ok(mark) if mark.is_some() && mark != mark_at_start => return,
             Ok(_) => {}
             Err(error) => tracing::debug!("can't check whether this region was forgotten: {error}"),
         }

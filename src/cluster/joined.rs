@@ -216,7 +216,7 @@ impl JoinedProcess {
             own_node,
             ..
         } = join_config.clone();
-        warn_of_servers(&metadata, &config.servers).await?;
+        warn_of_missing_database_servers(&metadata, &config.servers).await?;
         let database_lock = metadata.serve_shared().await?;
         first_start::default_policy(&metadata, &fixed).await?;
         let master_keys = MasterKeys::in_cluster(data.master_keys(), &metadata, &clock).await?;
@@ -338,7 +338,7 @@ impl JoinedProcess {
     /// Leaves the cluster, after everything else has stopped. Returns an error if the process was
     /// forced to stop.
     pub(super) async fn leave(self) -> anyhow::Result<()> {
-        let is_lost = self
+        let is_lock_lost = self
             .database_lock
             .as_ref()
             .is_some_and(|it| it.lost().is_cancelled());
@@ -348,7 +348,7 @@ impl JoinedProcess {
         self.cluster.metadata.close().await;
         drop((self.database_lock, self.data));
         marker_result?;
-        if is_lost {
+        if is_lock_lost {
             bail!(
                 "stopped because a `holdfast serve` or a schema migration has taken over the metadata database. If the \
                  database was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"
@@ -361,18 +361,20 @@ impl JoinedProcess {
 
 /// Warns if `[metadata] servers` lacks the entries that a multi-region cluster needs for local
 /// reads, or for checking that commits reach a second region.
-async fn warn_of_servers(
+async fn warn_of_missing_database_servers(
     metadata: &Metadata,
     servers: &[DatabaseServer],
 ) -> Result<(), MetadataError> {
-    let own = metadata.region();
-    if !servers.is_empty() && servers.iter().all(|server| server.region != *own) {
-        tracing::warn!("metadata.servers has no server in {own}: all reads here go to the leader");
+    let own_region = metadata.region();
+    if !servers.is_empty() && servers.iter().all(|server| server.region != *own_region) {
+        tracing::warn!(
+            "metadata.servers has no server in {own_region}: all reads here go to the leader"
+        );
     }
-    let is_stretched = servers
+    let spans_regions = servers
         .iter()
         .any(|server| server.region != servers[0].region);
-    if !is_stretched && !metadata.regions().await?.is_empty() {
+    if !spans_regions && !metadata.regions().await?.is_empty() {
         tracing::warn!(
             "nothing checks that commits reach a second region, so the loss of the database leader's \
              region may lose acknowledged writes: list PostgreSQL servers of several regions in \
@@ -390,10 +392,10 @@ pub(super) fn address_of(listener: SocketAddr, is_https: bool) -> String {
     if !listener.ip().is_unspecified() {
         return format!("{scheme}://{listener}");
     }
-    let named = std::env::var("HOLDFAST_ADVERTISE_HOST")
+    let advertised_host = std::env::var("HOLDFAST_ADVERTISE_HOST")
         .ok()
         .filter(|it| !it.is_empty());
-    let host = named
+    let host = advertised_host
         .or_else(host::name)
         .unwrap_or_else(|| "localhost".to_owned());
     match host.parse() {
@@ -493,7 +495,7 @@ struct HeartbeatTask {
 impl HeartbeatTask {
     async fn end(self, metadata: &Metadata) {
         self.stop.cancel();
-        let left = async {
+        let deregistration = async {
             // Wait for the task, so that no heartbeat arrives after the deregistration.
             self.task.await.ok();
             for id in self.ids {
@@ -501,8 +503,8 @@ impl HeartbeatTask {
             }
             Ok::<(), MetadataError>(())
         };
-        let left = tokio::time::timeout(LEAVE_DEADLINE, left);
-        if !matches!(left.await, Ok(Ok(()))) {
+        let deregistration = tokio::time::timeout(LEAVE_DEADLINE, deregistration);
+        if !matches!(deregistration.await, Ok(Ok(()))) {
             tracing::debug!("can't deregister this process: its registration will expire");
         }
     }
@@ -516,7 +518,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_reach_a_listener_by_an_address_of_its_machine() {
+    fn advertised_url_is_never_a_wildcard_address() {
         let address = |text: &str, is_https| address_of(text.parse().unwrap(), is_https);
         assert_eq!(address("127.0.0.1:9201", false), "http://127.0.0.1:9201");
         assert_eq!(address("[::1]:9201", true), "https://[::1]:9201");

@@ -43,8 +43,8 @@ impl Nodes {
         };
         // A failure is logged by the renewal loop's first pass.
         renewal.renew_own().await.ok();
-        let (requests, requested) = watch::channel(Requests::new());
-        let renew = AbortOnDropHandle::new(tokio::spawn(renewal.run(requested)));
+        let (requests, request_receiver) = watch::channel(Requests::new());
+        let renew = AbortOnDropHandle::new(tokio::spawn(renewal.run(request_receiver)));
         store.look().await;
         let (polled_store, updated_store, metadata) =
             (store.clone(), store.clone(), metadata.clone());

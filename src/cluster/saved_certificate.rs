@@ -49,7 +49,7 @@ impl SavedCertificate {
                 });
             }
             drop(reading);
-            let _all_ended_or_late = finished.recv_timeout(READ_DEADLINE);
+            let _finished_or_timed_out = finished.recv_timeout(READ_DEADLINE);
         }
         Self {
             peers: peers.clone(),
@@ -74,11 +74,11 @@ impl CopyLocation {
     }
 
     async fn save_renewals(self, peers: PeerIdentity) {
-        let mut saved = None;
+        let mut saved_generation = None;
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let generation = Some(peers.generation());
-            if saved == generation {
+            if saved_generation == generation {
                 continue;
             }
             let (location, peers) = (self.clone(), peers.clone());
@@ -87,7 +87,7 @@ impl CopyLocation {
                     tracing::debug!("can't save the renewed certificate: {error:#}");
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
-                _ => saved = generation,
+                _ => saved_generation = generation,
             }
         }
     }

@@ -207,8 +207,8 @@ impl Member {
             || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
         let journal_task = admin.is_none().then(spawn_journal_writer);
 
-        let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
-        let renewal_task = https.tls().map(renew);
+        let spawn_tls_reload = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
+        let tls_reload_task = https.tls().map(spawn_tls_reload);
         let https_sync_task =
             AbortOnDropHandle::new(tokio::spawn(https.clone().follow(metadata.clone())));
         let peer_watch_task = AbortOnDropHandle::new(tokio::spawn(watch_peers(
@@ -236,7 +236,8 @@ impl Member {
             let drain_standby_gateway = async {
                 if let Some(tasks) = &self.standby_gateway {
                     stop.cancelled().await;
-                    let _late = tokio::time::timeout(settings.stop_timeout, tasks.wait()).await;
+                    let _timed_out =
+                        tokio::time::timeout(settings.stop_timeout, tasks.wait()).await;
                 }
             };
             tokio::join!(server.serve(s3, listeners, stop), drain_standby_gateway);
@@ -247,7 +248,12 @@ impl Member {
             serve_admin(listener, transport, service, limits, stop.clone()).await;
             drop(listeners.alerts);
         }
-        drop((journal_task, renewal_task, https_sync_task, peer_watch_task));
+        drop((
+            journal_task,
+            tls_reload_task,
+            https_sync_task,
+            peer_watch_task,
+        ));
 
         roles.gateway.save_usage().await;
         if admin.is_none() {

@@ -26,12 +26,12 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     let has_admin = args.admin_listen.is_some();
     role.warn_of_flag("--admin-listen", "HOLDFAST_ADMIN_LISTEN", has_admin);
     role.warn_of_flag("--data", "HOLDFAST_DATA", args.data.is_some());
-    let mut own = config.storage_node;
-    own.listen = args.listen.unwrap_or(own.listen);
-    let named = own.region.clone().or(config.cluster.region);
-    let region = named.unwrap_or_else(default_region);
+    let mut node_config = config.storage_node;
+    node_config.listen = args.listen.unwrap_or(node_config.listen);
+    let configured_region = node_config.region.clone().or(config.cluster.region);
+    let region = configured_region.unwrap_or_else(default_region);
     let stop = stop::on_signals()?;
-    let node = OpenNode::open(&own, region, &config.peers).await?;
+    let node = OpenNode::open(&node_config, region, &config.peers).await?;
     node.serve(process::node_limits(1), stop).await;
     tracing::info!("stopped");
     Ok(())

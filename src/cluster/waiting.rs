@@ -160,13 +160,13 @@ impl DatabaseWait<'_> {
         if !self.responds_immediately {
             leader_offline.cancelled().await;
         }
-        let mut front = self.serve_wait_status(interim, since)?;
+        let mut stop_wait_status = self.serve_wait_status(interim, since)?;
         leader_offline.cancelled().await;
-        let Some(saved) = leader_position::read(&self.settings.data) else {
+        let Some(saved_position) = leader_position::read(&self.settings.data) else {
             tracing::info!("serving no local reads: the data folder has no position of the leader");
             return pending().await;
         };
-        let metadata = self.join_config.open_without_leader(saved)?;
+        let metadata = self.join_config.open_without_leader(saved_position)?;
         let mut log = RepeatedWarning::default();
         loop {
             tokio::time::sleep(RETRY_AFTER).await;
@@ -184,12 +184,12 @@ impl DatabaseWait<'_> {
             let end = interim.end.child_token();
             let serving = gateway.serve(duplicate(s3)?, self.listeners.duplicate()?, end.clone());
             interim.tasks.spawn(serving);
-            front.cancel();
+            stop_wait_status.cancel();
             let error = checks.until_failure().await;
             tracing::warn!("no longer serving local reads: {error:#}");
             end.cancel();
             interim.s3 = None;
-            front = self.serve_wait_status(interim, since)?;
+            stop_wait_status = self.serve_wait_status(interim, since)?;
         }
     }
 

@@ -139,15 +139,15 @@ pub(super) fn webhook_poster(
 }
 
 fn parse(target: &str) -> Result<Option<Destination>, String> {
-    let is_no_file = |words: &[&str]| {
+    let is_keyword_and_not_a_file = |words: &[&str]| {
         words.iter().any(|it| it.eq_ignore_ascii_case(target)) && !Path::new(target).exists()
     };
-    if is_no_file(&["-", "stdout", "stderr", "console", "journald", "syslog"]) {
+    if is_keyword_and_not_a_file(&["-", "stdout", "stderr", "console", "journald", "syslog"]) {
         return Err(format!(
             "`{target}` would be the name of a file: for the process's output, write /dev/stdout"
         ));
     }
-    if is_no_file(&["none", "off", "false"]) {
+    if is_keyword_and_not_a_file(&["none", "off", "false"]) {
         return Err(format!(
             "`{target}` would be the name of a file: for no audit log, leave the setting empty"
         ));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_can_not_work_is_named() {
+    fn errors_name_the_invalid_setting() {
         for (text, expected) in [
             ("strict = true", "audit.strict: needs audit.target"),
             ("target = 'syslog://x'", "audit.target: give a file's path"),

@@ -29,7 +29,11 @@ impl TlsConfig {
         key: Option<OsString>,
         file: Self,
     ) -> Self {
-        let path = |set: Option<OsString>| set.filter(|set| !set.is_empty()).map(PathBuf::from);
+        let path = |variable: Option<OsString>| {
+            variable
+                .filter(|variable| !variable.is_empty())
+                .map(PathBuf::from)
+        };
         Self {
             cert: path(cert).or(file.cert),
             key: path(key).or(file.key),
@@ -154,10 +158,10 @@ mod tests {
             cert: Some("f.crt".into()),
             key: Some("f.key".into()),
         };
-        let over = TlsConfig::with_environment(Some("e.crt".into()), Some("".into()), file);
-        assert_eq!(over.cert, Some("e.crt".into()));
+        let merged = TlsConfig::with_environment(Some("e.crt".into()), Some("".into()), file);
+        assert_eq!(merged.cert, Some("e.crt".into()));
         assert_eq!(
-            over.key,
+            merged.key,
             Some("f.key".into()),
             "an empty variable says nothing"
         );

@@ -64,8 +64,8 @@ mod tests {
             ("localhost:99999", "is not an address like"),
             ("", "is not an address like"),
         ] {
-            let said = listener(wrong).unwrap_err();
-            assert!(said.contains(part), "{wrong}: {said}");
+            let error = listener(wrong).unwrap_err();
+            assert!(error.contains(part), "{wrong}: {error}");
         }
     }
 }

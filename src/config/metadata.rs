@@ -55,11 +55,11 @@ impl MetadataConfig {
     }
 
     /// Overrides the file's URL with the value from the environment.
-    pub(crate) fn with_environment(set: Option<OsString>, file: Self) -> anyhow::Result<Self> {
-        let Some(set) = set.filter(|set| !set.is_empty()) else {
+    pub(crate) fn with_environment(variable: Option<OsString>, file: Self) -> anyhow::Result<Self> {
+        let Some(variable) = variable.filter(|variable| !variable.is_empty()) else {
             return Ok(file);
         };
-        let url = set.to_string_lossy().parse();
+        let url = variable.to_string_lossy().parse();
         let url = url.map_err(|error| anyhow!("{METADATA_URL}: {error}"))?;
         Ok(Self {
             url: Some(url),
@@ -91,15 +91,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_wins_over_the_file_and_is_not_repeated() {
+    fn environment_overrides_the_file_and_errors_hide_the_password() {
         let url = |text: &str| text.parse::<PostgresUrl>().ok();
         let file = || MetadataConfig {
             url: url("postgres://file/h"),
             ..MetadataConfig::default()
         };
-        let over =
+        let merged =
             MetadataConfig::with_environment(Some("postgres://env/h".into()), file()).unwrap();
-        assert_eq!(over.url, url("postgres://env/h"));
+        assert_eq!(merged.url, url("postgres://env/h"));
         assert_eq!(
             MetadataConfig::with_environment(Some("".into()), file()).unwrap(),
             file()

@@ -102,7 +102,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn a_setting_that_can_not_work_is_named() {
+    fn errors_name_the_invalid_setting() {
         for (text, expected) in [
             ("proxy = 'proxy:3128'", "outbound.proxy: must be an address"),
             (

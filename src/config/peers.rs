@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use holdfast_net::peers::{
-    Peer, PeerCertificate, PeerFiles, PeerIdentity, PeerNameError, PeerRole, PeersConfig as Proof,
+    Peer, PeerCertificate, PeerFiles, PeerIdentity, PeerNameError, PeerRole,
+    PeersConfig as PeerCredentials,
 };
 use serde::Deserialize;
 
@@ -32,34 +33,38 @@ impl PeersConfig {
     /// Loads the identity of a gateway or worker, named as in its certificate. With a machine's
     /// folder, both roles use the identity of that machine's gateway.
     pub(crate) fn client_identity(&self, role: PeerRole) -> anyhow::Result<PeerIdentity> {
-        let Some(own) = self.proof()? else {
+        let Some(configured) = self.credentials()? else {
             return Ok(PeerIdentity::loopback_only());
         };
-        let (proof, role) = match machine_gateway(&own) {
+        let (credentials, role) = match machine_gateway(&configured) {
             Some(gateway) => (gateway, PeerRole::Gateway),
-            None => (own, role),
+            None => (configured, role),
         };
-        let peer = match certified_peer(&proof)? {
+        let peer = match certified_peer(&credentials)? {
             Some(peer) => Peer::new(role, peer.name)?,
             None => peer_from_host_name(role)?,
         };
-        Ok(PeerIdentity::load(&proof, peer)?)
+        Ok(PeerIdentity::load(&credentials, peer)?)
     }
 
     /// Loads the identity of the gateway or worker that uses this configuration, for commands that
     /// contact nodes on its behalf.
     pub(crate) fn configured_client_identity(&self) -> anyhow::Result<PeerIdentity> {
-        let proof = self.proof()?;
-        let certified_peer = proof.as_ref().map(certified_peer).transpose()?.flatten();
+        let credentials = self.credentials()?;
+        let certified_peer = credentials
+            .as_ref()
+            .map(certified_peer)
+            .transpose()?
+            .flatten();
         self.client_identity(certified_peer.map_or(PeerRole::Worker, |peer| peer.role))
     }
 
     /// Loads the identity of the storage node `name`, which serves on `listener`. Without
     /// credentials it may serve only on loopback.
     pub(crate) fn node(&self, name: &str, listener: SocketAddr) -> anyhow::Result<PeerIdentity> {
-        match self.proof()? {
-            Some(proof) => Ok(PeerIdentity::load(
-                &proof,
+        match self.credentials()? {
+            Some(credentials) => Ok(PeerIdentity::load(
+                &credentials,
                 Peer::new(PeerRole::Node, name)?,
             )?),
             None if listener.ip().is_loopback() => Ok(PeerIdentity::loopback_only()),
@@ -73,29 +78,29 @@ impl PeersConfig {
     /// Fails if the folder belongs to a single process, because `cluster run` needs the folder of
     /// the machine `name`.
     pub(crate) fn require_machine(&self, name: &str) -> anyhow::Result<()> {
-        let Some(proof) = self.proof()? else {
+        let Some(credentials) = self.credentials()? else {
             return Ok(());
         };
-        let (own, gateway) = match &proof {
-            Proof::Tls(files) => (&files.cert, MACHINE_GATEWAY_CERT),
-            Proof::Secret { file } => (file, MACHINE_GATEWAY_SECRET),
+        let (node_file, gateway) = match &credentials {
+            PeerCredentials::Tls(files) => (&files.cert, MACHINE_GATEWAY_CERT),
+            PeerCredentials::Secret { file } => (file, MACHINE_GATEWAY_SECRET),
         };
         // A missing or unreadable folder is reported later, when it is loaded.
-        if own.exists() && machine_gateway(&proof).is_none() {
+        if node_file.exists() && machine_gateway(&credentials).is_none() {
             bail!(
                 "{} is missing: `holdfast cluster run` needs a machine's folder. Create one with \
                  `holdfast admin certs machine {name}` and copy it here",
-                own.with_file_name(gateway).display()
+                node_file.with_file_name(gateway).display()
             );
         }
         Ok(())
     }
 
-    fn proof(&self) -> anyhow::Result<Option<Proof>> {
+    fn credentials(&self) -> anyhow::Result<Option<PeerCredentials>> {
         Ok(match (&self.certs, &self.secret) {
             (Some(_), Some(_)) => bail!("peers.certs and peers.secret are both set: remove one"),
-            (Some(folder), None) => Some(Proof::Tls(PeerFiles::in_folder(folder))),
-            (None, Some(file)) => Some(Proof::Secret { file: file.clone() }),
+            (Some(folder), None) => Some(PeerCredentials::Tls(PeerFiles::in_folder(folder))),
+            (None, Some(file)) => Some(PeerCredentials::Secret { file: file.clone() }),
             (None, None) => None,
         })
     }
@@ -109,12 +114,12 @@ impl Config {
         let data = std::env::var_os("HOLDFAST_DATA").filter(|it| !it.is_empty());
         let data = data.map_or_else(|| self.cluster.data.clone(), PathBuf::from);
         SavedCertificate::load(&peers, Some(&data), &self.storage_node.drives);
-        if let Some(own) = peers.certificate_status().filter(|it| it.seconds_left == 0) {
+        if let Some(certificate) = peers.certificate_status().filter(|it| it.seconds_left == 0) {
             bail!(
                 "the certificate of {} has expired, and there is no valid renewal in {} or on the drives. Start \
                  the process so that a worker renews it, or run `holdfast admin certs renew` where the \
                  authority's key is",
-                own.peer,
+                certificate.peer,
                 data.display()
             );
         }
@@ -139,15 +144,15 @@ pub(crate) const MACHINE_GATEWAY_SECRET: &str = "gateway-secret";
 
 /// If the given credentials are in a machine's folder, returns the gateway's credentials from that
 /// folder.
-fn machine_gateway(own: &Proof) -> Option<Proof> {
-    match own {
-        Proof::Tls(files) => {
+fn machine_gateway(node_credentials: &PeerCredentials) -> Option<PeerCredentials> {
+    match node_credentials {
+        PeerCredentials::Tls(files) => {
             let files = machine_gateway_files(files.cert.parent()?);
-            files.cert.exists().then_some(Proof::Tls(files))
+            files.cert.exists().then_some(PeerCredentials::Tls(files))
         }
-        Proof::Secret { file } => {
+        PeerCredentials::Secret { file } => {
             let file = file.with_file_name(MACHINE_GATEWAY_SECRET);
-            file.exists().then_some(Proof::Secret { file })
+            file.exists().then_some(PeerCredentials::Secret { file })
         }
     }
 }
@@ -163,8 +168,8 @@ fn peer_from_host_name(role: PeerRole) -> Result<Peer, PeerNameError> {
 
 /// Returns the peer that the certificate names, or `None` if there is no certificate or it names no
 /// peer.
-fn certified_peer(proof: &Proof) -> anyhow::Result<Option<Peer>> {
-    let Proof::Tls(files) = proof else {
+fn certified_peer(credentials: &PeerCredentials) -> anyhow::Result<Option<Peer>> {
+    let PeerCredentials::Tls(files) = credentials else {
         return Ok(None);
     };
     let pem = std::fs::read_to_string(&files.cert)

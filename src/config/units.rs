@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_unit_is_named_with_its_setting_and_line() {
+    fn unit_errors_name_the_setting_and_line() {
         for (text, expected) in [
             (
                 "[gateway]\n\nmemory_budget_bytes = \"1h\"",

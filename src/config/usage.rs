@@ -283,9 +283,9 @@ mod tests {
 
     use super::*;
     use crate::cli::Cli;
-    use crate::config::tests::taken;
+    use crate::config::tests::accepted_names;
 
-    fn listed() -> Vec<&'static str> {
+    fn listed_names() -> Vec<&'static str> {
         let names = USAGE.iter().map(|group| group.names.split_whitespace());
         names.flatten().collect()
     }
@@ -293,14 +293,14 @@ mod tests {
     #[test]
     fn every_setting_has_one_entry() {
         let mut settings = Vec::new();
-        for section in taken("[no-section]") {
-            let names = taken(&format!("[{section}]\nno-setting = 1"));
+        for section in accepted_names("[no-section]") {
+            let names = accepted_names(&format!("[{section}]\nno-setting = 1"));
             settings.extend(names.iter().map(|name| format!("{section}.{name}")));
         }
-        let mut listed = listed();
-        listed.retain(|name| name.contains('.'));
-        listed.sort_unstable();
-        assert_eq!(listed, settings);
+        let mut listed_names = listed_names();
+        listed_names.retain(|name| name.contains('.'));
+        listed_names.sort_unstable();
+        assert_eq!(listed_names, settings);
     }
 
     #[test]
@@ -311,12 +311,12 @@ mod tests {
             !rest.is_empty() && rest.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
         let documented: BTreeSet<_> = manual.split('`').filter(is_variable).collect();
-        let listed: BTreeSet<_> = listed().into_iter().filter(is_variable).collect();
-        assert_eq!(listed, documented);
+        let listed_names: BTreeSet<_> = listed_names().into_iter().filter(is_variable).collect();
+        assert_eq!(listed_names, documented);
     }
 
     #[test]
-    fn a_role_uses_the_variables_of_its_flags_or_warns() {
+    fn every_flag_with_a_variable_is_used_or_causes_a_warning() {
         let cli = Cli::command();
         let command = |name| cli.find_subcommand(name).unwrap();
         for (role, command, ignored) in [
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_variable_is_named_and_those_of_kubernetes_are_not() {
+    fn misspelt_variables_are_reported_but_kubernetes_variables_are_not() {
         let warnings =
             |names: &str| Gateway.unused_variables(names.split(' ').map(str::to_owned).collect());
         let found = warnings("PATH HOLDFAST_LISTEN HOLDFAST_LAYOUT HOLDFAST_PORT");

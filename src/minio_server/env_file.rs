@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_variables_is_read_as_people_write_it() {
+    fn parsing_accepts_export_quotes_a_bom_and_any_line_ending() {
         for end in ["\n", "\r\n", "\r"] {
             let text = "\u{feff}# MinIO\nexport\tMINIO_A=\"a b\"\n\n MINIO_B = 'x=y' \nMINIO_C=\n";
             let saved = text.replace('\n', end);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_is_no_part_of_a_value() {
+    fn trailing_comments_are_stripped_from_values() {
         for (written, value) in [
             ("https://a.example # was *", Some("https://a.example")),
             ("\"a, b\" # was \"*\"", Some("a, b")),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_stays_as_minio_read_it() {
+    fn a_password_keeps_its_trailing_comment_as_in_minio() {
         let file = parse("MINIO_ROOT_PASSWORD=secret #1");
         assert_eq!(
             file.variables.get("MINIO_ROOT_PASSWORD").unwrap(),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_effect_is_named() {
+    fn ineffective_lines_cause_warnings() {
         for (text, expected) in [
             ("", "sets none"),
             ("# MINIO_A=1", "sets none"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_assignment_is_refused() {
+    fn lines_that_are_not_assignments_are_rejected() {
         for line in ["nonsense", "set MINIO_B=1", "=1", "M\0I\0N\0=\0"] {
             let file = EnvFile::parse(&format!("MINIO_A=1\r\n{line}"), &Variables::default());
             assert_eq!(file.err(), Some(2), "{line}");

@@ -100,22 +100,22 @@ impl Folders {
         let parent = paths[0]
             .ancestors()
             .find(|parent| paths.iter().all(|it| it.starts_with(parent)));
-        let outer = [disk_under(Path::new("/")), parent.and_then(disk_under)];
-        let mut blank = Vec::new();
+        let root_and_parent_disks = [disk_under(Path::new("/")), parent.and_then(disk_under)];
+        let mut without_minio_files = Vec::new();
         for (path, disk) in paths.iter().zip(&disks).filter(|it| !Volume::is_in(it.0)) {
             ensure!(
-                !outer.contains(disk),
+                !root_and_parent_disks.contains(disk),
                 "no disk is mounted for {}, unlike for the other folders. Nothing was changed. Mount it, and start again. To put \
                  a drive on the disk that has this folder now, pass --shared-disk",
                 path.display()
             );
-            blank.push(path.display().to_string());
+            without_minio_files.push(path.display().to_string());
         }
-        Ok((1..paths.len()).contains(&blank.len()).then(|| {
+        Ok((1..paths.len()).contains(&without_minio_files.len()).then(|| {
             Finding::new(
                 Severity::Warning,
                 Code::MinioVolume,
-                format!("these folders got a drive, although they lack MinIO's files: {}", blank.join(", ")),
+                format!("these folders got a drive, although they lack MinIO's files: {}", without_minio_files.join(", ")),
                 "If a disk is not mounted there, its drive is on the system disk.",
                 "Check the mounts. If a disk is missing, mount it, restart this server, and replace the drive that is then \
                  offline. This finding ends at the next start.",
@@ -150,8 +150,12 @@ impl Folders {
         let mut paths: Vec<_> = parents.flat_map(|it| paths_in(it)).collect();
         paths.retain(|path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let is_own = path.starts_with(&self.data) && matches!(&*name, "drives" | "metadata");
-            !is_own && !name.starts_with(['.', '_']) && name != "lost+found" && path.is_dir()
+            let is_store_folder =
+                path.starts_with(&self.data) && matches!(&*name, "drives" | "metadata");
+            !is_store_folder
+                && !name.starts_with(['.', '_'])
+                && name != "lost+found"
+                && path.is_dir()
         });
         paths.sort();
         paths

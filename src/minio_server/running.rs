@@ -59,16 +59,16 @@ impl MinioServer {
         metadata: &Metadata,
         settings: &mut Settings,
     ) -> anyhow::Result<()> {
-        let (taken_over, _) = takeover::already_imported(metadata).await?;
+        let (imported_volume_id, _) = takeover::already_imported(metadata).await?;
         let stored = StoredSettings::update(
             metadata,
             &self.folders.data,
-            taken_over.as_deref(),
+            imported_volume_id.as_deref(),
             &self.volumes(),
         )
         .await?;
         if let (Some(takeover), Some(stored)) = (&self.takeover, &stored)
-            && [Some(&stored.deployment), taken_over.as_ref()]
+            && [Some(&stored.deployment), imported_volume_id.as_ref()]
                 .iter()
                 .flatten()
                 .all(|it| *it != takeover.volume.id())
@@ -98,7 +98,7 @@ impl MinioServer {
         admin: &Arc<Admin>,
         root: &KeyPair,
     ) -> anyhow::Result<Vec<String>> {
-        let (taken_over, buckets) = takeover::already_imported(&admin.metadata).await?;
+        let (imported_volume_id, buckets) = takeover::already_imported(&admin.metadata).await?;
         let (mut lines, mut differences) = (Vec::new(), None);
         if let Some(takeover) = &self.takeover {
             differences = takeover.run(admin, root, &self.folders.data).await?;
@@ -115,10 +115,10 @@ impl MinioServer {
         let volume = self
             .volumes()
             .into_iter()
-            .find(|it| Some(it.id()) == taken_over.as_deref());
-        let suspect = wide_policies::review(admin, &buckets, volume).await?;
+            .find(|it| Some(it.id()) == imported_volume_id.as_deref());
+        let suspect_policies = wide_policies::review(admin, &buckets, volume).await?;
         self.findings
-            .extend(wide_policies::finding(&admin.metadata, suspect).await?);
+            .extend(wide_policies::finding(&admin.metadata, suspect_policies).await?);
         for finding in self
             .findings
             .iter()
@@ -191,7 +191,7 @@ fn legacy_store_findings(
              settings then apply: see migrate.md."
         ),
     };
-    let mut findings = variables.missing_protections(&next_step);
+    let mut findings = variables.ignored_security_findings(&next_step);
     if !hidden_folders.is_empty() {
         let risk = "A backup of DIR/* does not contain it.";
         findings.push(Finding::new(

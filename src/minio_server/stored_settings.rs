@@ -47,8 +47,11 @@ impl StoredSettings {
             .as_deref()
             .map(serde_json::from_str::<Self>)
             .transpose()?;
-        let first = stored.as_ref().map(|it| it.deployment.as_str());
-        let Some(deployment) = first.or(taken_over).or(volumes.first().map(|it| it.id())) else {
+        let stored_volume_id = stored.as_ref().map(|it| it.deployment.as_str());
+        let Some(deployment) = stored_volume_id
+            .or(taken_over)
+            .or(volumes.first().map(|it| it.id()))
+        else {
             return Ok(None);
         };
         let (volume, file) = (
@@ -77,7 +80,7 @@ impl StoredSettings {
                 return Ok(Some(settings));
             }
         }
-        let _read_again_if_it_stays = std::fs::remove_file(file);
+        let _harmless_if_it_fails = std::fs::remove_file(file);
         Ok(Some(settings))
     }
 }

@@ -158,11 +158,11 @@ impl Takeover {
             .kms_key
             .as_ref()
             .map_or(NO_KMS_KEY.to_owned(), StaticKey::secret_text);
-        let (url, known) = (
+        let (url, existing_link) = (
             self.address()?,
             admin.metadata.links(Some(LINK)).await?.pop(),
         );
-        if known.as_ref().is_some_and(|it| {
+        if existing_link.as_ref().is_some_and(|it| {
             it.settings.url == url && admin.metadata.link_secret(it).as_ref() == Some(&secret)
         }) {
             return Ok(());
@@ -170,7 +170,7 @@ impl Takeover {
         let settings = LinkSettings {
             url,
             access_key: "-".to_owned(),
-            ..known.map_or_else(
+            ..existing_link.map_or_else(
                 || LinkSettings {
                     region: DEFAULT_REGION.to_owned(),
                     parallel: DEFAULT_PARALLEL,
@@ -185,11 +185,11 @@ impl Takeover {
     /// Starts another pass of the bucket's import if MinIO has run again, or if the last pass ran
     /// out of space.
     async fn catch_up(&self, admin: &Admin, import: &Import) -> anyhow::Result<()> {
-        let Some(facts) = &import.job.source.volume else {
+        let Some(volume_info) = &import.job.source.volume else {
             return Ok(());
         };
-        if !self.volume.activity().is_after(&facts.activity)
-            && (facts.missing_bytes == 0 || import.job.phase.is_running())
+        if !self.volume.activity().is_after(&volume_info.activity)
+            && (volume_info.missing_bytes == 0 || import.job.phase.is_running())
         {
             return Ok(());
         }
@@ -237,7 +237,7 @@ impl Takeover {
                 mirrors_back: false,
             };
             let error = match admin.links.start_import(LINK.to_owned(), options).await {
-                Ok(more) => return Ok([notes, more].concat()),
+                Ok(import_notes) => return Ok([notes, import_notes].concat()),
                 Err(error) => error,
             };
             match refused_setting(&error).filter(|it| DISPENSABLE_SETTINGS.contains(it)) {
@@ -317,11 +317,14 @@ fn finding(state: &State) -> Option<Finding> {
     for line in &lines {
         tracing::warn!("not as in MinIO: {line}");
     }
-    let more = lines.len().saturating_sub(LINES_IN_FINDING);
+    let omitted_lines = lines.len().saturating_sub(LINES_IN_FINDING);
     lines.truncate(LINES_IN_FINDING);
-    lines.extend(
-        (more > 0).then(|| format!("the log has {}", count(more as u64, "more difference"))),
-    );
+    lines.extend((omitted_lines > 0).then(|| {
+        format!(
+            "the log has {}",
+            count(omitted_lines as u64, "more difference")
+        )
+    }));
     (!lines.is_empty()).then(|| {
         Finding::new(
             Severity::Warning,

@@ -120,8 +120,8 @@ impl Variables {
         }
         let allows_all = origins.iter().any(|it| it == "*");
         // Also detect comments in other styles, such as `// was *`.
-        let is_word = |it: &&String| !it.contains(['*', '.', ':']) && *it != "null";
-        if let Some(word) = origins.iter().find(is_word).filter(|_| allows_all) {
+        let is_not_origin = |it: &&String| !it.contains(['*', '.', ':']) && *it != "null";
+        if let Some(word) = origins.iter().find(is_not_origin).filter(|_| allows_all) {
             bail!(
                 "{CORS_ORIGINS} has both * and `{word}`, which is no origin: put a comment on a line of its own"
             );
@@ -146,7 +146,7 @@ impl Variables {
         self.get(name).map(parse).transpose()
     }
 
-    fn treatments(&self) -> impl Iterator<Item = (&String, (Treatment, &'static str))> {
+    fn classified_variables(&self) -> impl Iterator<Item = (&String, (Treatment, &'static str))> {
         self.0
             .iter()
             .map(|(name, value)| (name, minio_habits::variable(name, value)))
@@ -162,7 +162,7 @@ impl Variables {
 
     /// Returns only the variables that releases up to 0.20 used.
     pub(super) fn for_legacy_store(&self) -> Self {
-        let is_old = |name: &str| {
+        let is_legacy_variable = |name: &str| {
             let key = name.strip_suffix("_FILE").unwrap_or(name);
             ROOT_KEY.contains(&key)
                 || OLDER_ROOT_KEY.contains(&key)
@@ -176,25 +176,30 @@ impl Variables {
                 ]
                 .contains(&name)
         };
-        Self::new(self.0.clone().into_iter().filter(|it| is_old(&it.0)))
+        Self::new(
+            self.0
+                .clone()
+                .into_iter()
+                .filter(|it| is_legacy_variable(&it.0)),
+        )
     }
 
     /// For a store from a release up to 0.20, which ignores the newer variables: returns a finding
     /// for each security setting that is therefore not in force.
-    pub(super) fn missing_protections(&self, next_step: &str) -> Vec<Finding> {
-        let missing =
-            self.treatments()
-                .filter_map(|(name, (treatment, neutral))| match treatment {
-                    Treatment::Protection(risk) => Some((name, risk, next_step.to_owned())),
-                    Treatment::Refused(risk) => Some((
-                        name,
-                        risk,
-                        format!(
-                            "Holdfast has no such setting. To accept that, set {name}={neutral}."
-                        ),
-                    )),
-                    Treatment::Translated | Treatment::Ignored => None,
-                });
+    pub(super) fn ignored_security_findings(&self, next_step: &str) -> Vec<Finding> {
+        let missing = self.classified_variables().filter_map(
+            |(name, (treatment, harmless_value))| match treatment {
+                Treatment::Protection(risk) => Some((name, risk, next_step.to_owned())),
+                Treatment::Refused(risk) => Some((
+                    name,
+                    risk,
+                    format!(
+                        "Holdfast has no such setting. To accept that, set {name}={harmless_value}."
+                    ),
+                )),
+                Treatment::Translated | Treatment::Ignored => None,
+            },
+        );
         let finding = |(name, risk, next_step)| {
             Finding::new(
                 Severity::Warning,
@@ -208,10 +213,10 @@ impl Variables {
     }
 
     pub(super) fn refuse_untranslatable(&self) -> anyhow::Result<()> {
-        for (name, (treatment, neutral)) in self.treatments() {
+        for (name, (treatment, harmless_value)) in self.classified_variables() {
             if let Treatment::Refused(risk) = treatment {
                 bail!(
-                    "MinIO's setting {name} has no equivalent here. {risk} To accept that, set the variable {name}={neutral}"
+                    "MinIO's setting {name} has no equivalent here. {risk} To accept that, set the variable {name}={harmless_value}"
                 );
             }
         }

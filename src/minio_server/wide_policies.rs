@@ -39,18 +39,20 @@ pub(super) async fn review(
             continue;
         }
         let minio_original = volume.and_then(|it| minio_original(it, &bucket));
-        let (old, new) = minio_original.as_ref().map_or((None, None), |it| {
-            let new = minio_policy::translate(it, PolicyKind::Bucket, BUCKET_POLICY_BYTES);
-            (
-                minio_policy::rewrite_of_0_22(it),
-                new.ok().and_then(|it| it.document),
-            )
-        });
-        let is_old_translation = old.as_ref() == Some(&text);
-        match new {
-            Some(new) if new == text => {}
-            Some(new) if is_old_translation => {
-                if let Err(error) = correct_policy(admin, &bucket, new).await {
+        let (old_translation, new_translation) =
+            minio_original.as_ref().map_or((None, None), |it| {
+                let new_translation =
+                    minio_policy::translate(it, PolicyKind::Bucket, BUCKET_POLICY_BYTES);
+                (
+                    minio_policy::rewrite_of_0_22(it),
+                    new_translation.ok().and_then(|it| it.document),
+                )
+            });
+        let is_old_translation = old_translation.as_ref() == Some(&text);
+        match new_translation {
+            Some(new_translation) if new_translation == text => {}
+            Some(new_translation) if is_old_translation => {
+                if let Err(error) = correct_policy(admin, &bucket, new_translation).await {
                     tracing::warn!(%error, bucket, "can't correct the bucket's policy; the next start tries again");
                     is_complete = false;
                     suspect.insert(bucket, text);
@@ -111,8 +113,8 @@ pub(super) async fn finding(
     mut suspect: Policies,
 ) -> anyhow::Result<Option<Finding>> {
     if !suspect.is_empty() {
-        let now = bucket_policies(metadata).await?;
-        suspect.retain(|bucket, text| now.get(bucket) == Some(text));
+        let current_policies = bucket_policies(metadata).await?;
+        suspect.retain(|bucket, text| current_policies.get(bucket) == Some(text));
     }
     let names = Vec::from_iter(suspect.into_keys()).join(", ");
     Ok((!names.is_empty()).then(|| {

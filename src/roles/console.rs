@@ -39,12 +39,12 @@ impl Gateway {
         if settings.s3.minio_compat {
             s3 = s3.with_minio_compat(health_probe(Arc::clone(&admin)), &settings.s3.cors_origins);
         }
-        if let Some(compatible) = &settings.s3.with_shared_compat {
-            let other = self
-                .pipeline(compatible)
+        if let Some(minio_settings) = &settings.s3.with_shared_compat {
+            let minio_pipeline = self
+                .pipeline(minio_settings)
                 .with_console(console_address)
                 .with_minio_compat(health_probe(Arc::clone(&admin)), &settings.s3.cors_origins);
-            s3 = s3.with_alternative(Arc::clone(&self.has_shared_compat), other);
+            s3 = s3.with_alternative(Arc::clone(&self.has_shared_compat), minio_pipeline);
         }
         let s3 = Arc::new(s3);
         if !settings.has_console {

@@ -48,7 +48,7 @@ pub(crate) struct Gateway {
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitReloader>,
     rate_limit_task: JoinHandle<()>,
-    outcome_task: JoinHandle<()>,
+    request_health_task: JoinHandle<()>,
     /// `None` without a database leader.
     usage_task: Option<JoinHandle<()>>,
     pub(super) has_shared_compat: Arc<AtomicBool>,
@@ -114,7 +114,7 @@ impl Gateway {
                 .with_issuers(Arc::clone(&issuers)),
             provider_watch: tokio::spawn(Arc::clone(&issuers).watch(metadata.clone())),
             issuers,
-            outcome_task: tokio::spawn(
+            request_health_task: tokio::spawn(
                 cluster
                     .requests
                     .clone()
@@ -211,7 +211,7 @@ impl Gateway {
     pub(super) async fn drain(&self) {
         self.audit.close().await;
         self.rate_limit_task.abort();
-        self.outcome_task.abort();
+        self.request_health_task.abort();
         self.usage_task.iter().for_each(JoinHandle::abort);
         self.compat_task.abort();
         self.provider_watch.abort();

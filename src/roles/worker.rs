@@ -241,8 +241,8 @@ fn start_placement_workers(
     let repairer = repairer.with_sweep_policy(SweepPolicy::new(blobs.clone(), grace));
     workers.start(repairer.with_marks(context.marks.clone()));
     if !metadata.is_embedded() && fragments.is_remote() {
-        let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
-        workers.start(helper.beside(workers));
+        let move_worker = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
+        workers.start(move_worker.beside(workers));
     }
     let zone_lost_after = Duration::from_secs(config.zone_gone_seconds);
     let lost = LostDrives::new(metadata.clone(), fragments, lost_after);
@@ -326,13 +326,13 @@ fn start_webhooks(
     config: &WorkerConfig,
 ) -> WebhookBoard {
     let cluster = context.cluster;
-    let facts = CommonEventFields {
+    let event_fields = CommonEventFields {
         region: cluster.first_region.clone(),
         owner_id: holdfast_s3::op::OWNER_ID.to_owned(),
     };
     let (notifier, webhooks) = Notifier::new(
         cluster.metadata.clone(),
-        facts,
+        event_fields,
         Arc::clone(&cluster.clock),
         Duration::from_secs(config.webhook_patience_seconds),
     );

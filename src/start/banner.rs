@@ -76,9 +76,11 @@ impl Banner {
         // The default policy may have been given another layout since the first start.
         let policy = prepared.metadata.policy(DEFAULT_POLICY).await;
         let policy = policy.ok().flatten();
-        let main = policy.map(|it| it.schemes_in(&prepared.fixed.region).swap_remove(0));
-        let layout = main.as_ref().map_or(prepared.fixed.layout, |it| it.layout);
-        let write_quorum = main.and_then(|it| it.quorum);
+        let main_scheme = policy.map(|it| it.schemes_in(&prepared.fixed.region).swap_remove(0));
+        let layout = main_scheme
+            .as_ref()
+            .map_or(prepared.fixed.layout, |it| it.layout);
+        let write_quorum = main_scheme.and_then(|it| it.quorum);
         let scheme = if settings.tls.is_some() {
             "https"
         } else {
@@ -219,7 +221,7 @@ impl Banner {
             Source::Environment => format!(
                 "export AWS_ACCESS_KEY_ID=\"${access_key}\" AWS_SECRET_ACCESS_KEY=\"${secret_key}\""
             ),
-            Source::Existing(file) | Source::Created(file) => format!(". {}", shell(file)),
+            Source::Existing(file) | Source::Created(file) => format!(". {}", shell_quoted(file)),
         };
         let aws = format!("aws --endpoint-url {s3} --region {region} s3");
         let use_s3 = match buckets.first() {
@@ -282,13 +284,16 @@ async fn console_lines(prepared: &PreparedStore, admin_url: &str) -> Vec<String>
 /// binary is not in `PATH`.
 fn program() -> String {
     let path = std::env::var_os("CARGO").and(std::env::args_os().next());
-    path.map_or_else(|| "holdfast".to_owned(), |path| shell(Path::new(&path)))
+    path.map_or_else(
+        || "holdfast".to_owned(),
+        |path| shell_quoted(Path::new(&path)),
+    )
 }
 
 const DEV_BUILD: &str = "for development. For production, use a package or `cargo run --release`.";
 
 /// A path, quoted for a shell if necessary.
-fn shell(path: &Path) -> String {
+fn shell_quoted(path: &Path) -> String {
     holdfast_types::shell_word(&path.to_string_lossy())
 }
 
@@ -329,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_says_where_everything_is() {
+    fn banner_lists_addresses_folders_and_commands() {
         let text = banner("copies:2", 2, None).text(&[]);
         let (first, rest) = text.split_once("\n\n").unwrap();
         assert!(first.ends_with("serves S3 on https://127.0.0.1:9000 (region west)"));
@@ -352,7 +357,7 @@ Try it in another terminal:
     }
 
     #[test]
-    fn a_store_on_one_disk_is_called_a_trial() {
+    fn banner_warns_if_all_drives_share_one_disk() {
         let is_trial = |disks| banner("4+2", 6, disks).text(&[]).contains("For real data");
         assert_eq!([Some(1), Some(2), None].map(is_trial), [true, false, false]);
     }

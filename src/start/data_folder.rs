@@ -45,7 +45,7 @@ impl Drop for DataFolder {
     /// spawned also has it open.
     fn drop(&mut self) {
         // If this fails, closing the file releases the lock a moment later.
-        let _left_to_the_close = flock(&self.lock, FlockOperation::Unlock);
+        let _ignored = flock(&self.lock, FlockOperation::Unlock);
     }
 }
 
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_made_for_us_alone() {
+    fn the_folder_is_accessible_only_to_its_owner() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a/b");
         let data = DataFolder::lock(&path).unwrap();
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn two_processes_can_not_have_it() {
+    fn a_second_lock_fails_until_the_first_is_dropped() {
         let folder = tempfile::tempdir().unwrap();
         let first = DataFolder::lock(folder.path()).unwrap();
         let message = DataFolder::lock(folder.path()).unwrap_err().to_string();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_its_place_is_refused() {
+    fn locking_fails_if_the_path_is_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         fs::write(&path, "x").unwrap();

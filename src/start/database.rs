@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_stays_with_its_database() {
+    fn resolve_rejects_a_different_kind_of_database() {
         let folder = tempfile::tempdir().unwrap();
         let data = DataFolder::lock(folder.path()).unwrap();
         let url: PostgresUrl = "postgres://me:s3cret@db/h".parse().unwrap();

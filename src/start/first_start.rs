@@ -392,9 +392,9 @@ fn refuse_shared_metadata(
     last_served: &LastServed,
 ) -> anyhow::Result<()> {
     let root = data.root().display();
-    let marked = data.marker().read()?.and_then(|store| store.cluster);
-    let is_ours = match marked {
-        Some(marked) => marked == cluster,
+    let marker_cluster = data.marker().read()?.and_then(|store| store.cluster);
+    let is_ours = match marker_cluster {
+        Some(marker_cluster) => marker_cluster == cluster,
         None => identities(data.root())?
             .values()
             .any(|identity| identity.cluster == cluster),

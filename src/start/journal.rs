@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_drive_of_another_store_is_never_taken_for_ours() {
+    async fn drives_of_another_store_are_never_used() {
         let folder = tempfile::tempdir().unwrap();
         let data = DataFolder::lock(&folder.path().join("data")).unwrap();
         data.create_database_folder().unwrap();

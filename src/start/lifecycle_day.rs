@@ -13,13 +13,13 @@ pub(crate) const LIFECYCLE_DAY_SECONDS: &str = "HOLDFAST_LIFECYCLE_DAY_SECONDS";
 
 /// Overrides the file's setting with the value from the environment.
 pub(super) fn with_environment(
-    set: Option<OsString>,
+    variable: Option<OsString>,
     file: WorkerConfig,
 ) -> anyhow::Result<WorkerConfig> {
-    let Some(set) = set.filter(|set| !set.is_empty()) else {
+    let Some(variable) = variable.filter(|variable| !variable.is_empty()) else {
         return Ok(file);
     };
-    let seconds = holdfast_admin_cli::text::units::seconds(&set.to_string_lossy())
+    let seconds = holdfast_admin_cli::text::units::seconds(&variable.to_string_lossy())
         .map_err(|reason| anyhow!("{LIFECYCLE_DAY_SECONDS}: {reason}"))?;
     let config = WorkerConfig {
         lifecycle_day_seconds: Some(seconds),
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_wins_and_nonsense_is_refused() {
+    fn the_variable_overrides_the_file_and_is_validated() {
         let of = |set: &str| with_environment(Some(set.into()), WorkerConfig::default());
         assert_eq!(of("10").unwrap().lifecycle_day_seconds, Some(10));
         assert_eq!(of("2m").unwrap().lifecycle_day_seconds, Some(120));

@@ -89,7 +89,7 @@ pub(crate) async fn prepare(
     // have been reopened. That is safe: so far only the fixed settings were written, and if several
     // servers start at once, the first one sets them.
     let database_lock = metadata.serve_exclusively().await?;
-    relocation::admit(&metadata, &data).await?;
+    relocation::finish_interrupted_move(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
     links::prune(&data, &drives);
     links::add_known(&data, &drives);
@@ -136,8 +136,8 @@ pub(crate) async fn prepare(
 /// records them.
 fn present_drives(data: &DataFolder, fixed: &FixedSettings) -> anyhow::Result<Vec<FoundDrive>> {
     let found = identities(data.root())?.into_iter();
-    let own = found.filter(|(_, it)| it.cluster == fixed.cluster);
-    let drives = own.map(|(path, it)| FoundDrive { id: it.drive, path });
+    let in_cluster = found.filter(|(_, it)| it.cluster == fixed.cluster);
+    let drives = in_cluster.map(|(path, it)| FoundDrive { id: it.drive, path });
     Ok(drives.collect())
 }
 
@@ -149,14 +149,14 @@ async fn master_keys(
     metadata: &Metadata,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<MasterKeys> {
-    let mut present = present_drives(data, fixed)?;
-    present.retain(|it| drives.iter().all(|own| own.id != it.id));
+    let mut unrecorded = present_drives(data, fixed)?;
+    unrecorded.retain(|it| drives.iter().all(|recorded| recorded.id != it.id));
     let folders = settings.server_folders.iter();
     let locations = KeyLocations {
         cluster: fixed.cluster,
         file: data.master_keys(),
         drives: drives.to_vec(),
-        unrecorded_drives: present,
+        unrecorded_drives: unrecorded,
         server_folders: folders.map(|it| folders::real_path(it)).collect(),
     };
     let derived = settings.minio_kms_key.as_ref().map(master_key_of);

@@ -113,10 +113,10 @@ pub(crate) fn node_limits(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let memory_bytes = memory::available_bytes() / parts;
     let counted_bytes = memory_bytes.max((4 * memory_bytes).min(2 << 30));
-    let own = limits_per_server(parts);
+    let gateway_limits = limits_per_server(parts);
     Limits {
-        buffer_bytes: own.buffer_bytes,
-        max_kept_buffers: own.max_kept_buffers,
+        buffer_bytes: gateway_limits.buffer_bytes,
+        max_kept_buffers: gateway_limits.max_kept_buffers,
         ..Limits::for_process(files / parts, counted_bytes)
     }
 }
@@ -131,14 +131,14 @@ pub(crate) fn default_memory_budget_bytes() -> u64 {
 /// also caps the budget, because a gateway needs a connection to a node for each block that it
 /// reads or writes.
 fn memory_budget_bytes(files: u64, memory_bytes: u64) -> u64 {
-    let usual = holdfast_erasure::Config::default().memory_budget_bytes;
-    let least = match memory_bytes {
-        0 => usual,
-        known => (known / 4).clamp(16 << 20, usual),
+    let default_bytes = holdfast_erasure::Config::default().memory_budget_bytes;
+    let min_bytes = match memory_bytes {
+        0 => default_bytes,
+        known => (known / 4).clamp(16 << 20, default_bytes),
     };
     (memory_bytes / 8)
         .min(files.saturating_mul(BUDGET_BYTES_PER_FILE))
-        .clamp(least, MAX_DEFAULT_BUDGET_BYTES)
+        .clamp(min_bytes, MAX_DEFAULT_BUDGET_BYTES)
 }
 
 const BUDGET_BYTES_PER_FILE: u64 = 128 << 10;
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_limit_is_what_the_system_allows() {
+    fn the_file_limit_is_raised_to_the_hard_limit() {
         raise_file_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, limit.maximum);

@@ -117,9 +117,12 @@ impl Relocation<'_> {
         target.activate_copy().await?;
         store.end_journal(&target, self.on_step).await?;
         let database = self.data.database();
-        let left = tokio::task::spawn_blocking(move || set_database_aside(&database));
-        if let Some(left) = left.await?.context("can't set the old database aside")? {
-            (self.on_step)(Step::SetAside(left.display().to_string()))?;
+        let old_database = tokio::task::spawn_blocking(move || set_database_aside(&database));
+        if let Some(old_database) = old_database
+            .await?
+            .context("can't set the old database aside")?
+        {
+            (self.on_step)(Step::SetAside(old_database.display().to_string()))?;
         }
         let new_cluster = match node {
             None => None,
@@ -146,11 +149,11 @@ impl Relocation<'_> {
         let epoch = metadata.epoch().await?;
         let setting = metadata.setting(SETTING).await?.unwrap_or_default();
         metadata.close().await;
-        let left = Left {
+        let old_tables = Left {
             setting: (SETTING, &setting),
             epoch,
         };
-        let schema = match transfer::set_aside(self.url.secret(), left).await {
+        let schema = match transfer::set_aside(self.url.secret(), old_tables).await {
             Err(transfer::TransferError::Database(error)) => bail!(
                 "the store now uses the metadata in its data folder, but its old tables in PostgreSQL can't be moved \
                  to a new schema: {error}. Check that the user has the CREATE privilege on the database, then run this \
@@ -253,7 +256,10 @@ impl Relocation<'_> {
 /// Finishes a move into PostgreSQL that was interrupted after the switch: the database is still
 /// flagged as a copy, and this function clears the flag. Fails if the move was interrupted before
 /// the switch. Must be called before the database is changed.
-pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
+pub(super) async fn finish_interrupted_move(
+    metadata: &Metadata,
+    data: &DataFolder,
+) -> anyhow::Result<()> {
     if metadata.is_embedded() || !metadata.is_copy().await? {
         return Ok(());
     }

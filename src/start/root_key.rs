@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_made_once_and_kept_for_us_alone() {
+    fn a_key_is_generated_once_in_an_owner_only_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("root-key.env");
         let made = find_or_create(None, &file, CLUSTER).unwrap();
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_before_the_rename_leaves_nothing_in_the_way() {
+    fn a_leftover_temporary_file_does_not_block_key_creation() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("root-key.env");
         fs::write(
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_key_is_refused() {
+    fn an_access_key_and_its_secret_must_be_set_together() {
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(from_variables(None, None).unwrap(), None);
         let both = from_variables(some("minioadmin"), some("minioadmin")).unwrap();

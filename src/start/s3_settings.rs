@@ -41,9 +41,9 @@ pub(crate) struct S3Settings {
 
 impl S3Settings {
     pub(crate) fn new(args: S3Args, file: &GatewayConfig) -> anyhow::Result<Self> {
-        let own_choice = args.minio_compat.or(file.minio_compat.then_some(true));
-        let mut settings = Self::resolve(&args, file, own_choice.unwrap_or(false))?;
-        if own_choice.is_none() {
+        let local_minio_compat = args.minio_compat.or(file.minio_compat.then_some(true));
+        let mut settings = Self::resolve(&args, file, local_minio_compat.unwrap_or(false))?;
+        if local_minio_compat.is_none() {
             settings.with_shared_compat = Some(Box::new(Self::resolve(&args, file, true)?));
         }
         Ok(settings)

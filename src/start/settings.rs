@@ -98,11 +98,11 @@ pub(crate) struct RequestedSettings {
 /// region.
 const REGION: &str = "HOLDFAST_REGION";
 
-fn region_variable(set: Option<OsString>, data: &Path) -> anyhow::Result<Option<Region>> {
-    let Some(set) = set.filter(|set| !set.is_empty()) else {
+fn region_variable(value: Option<OsString>, data: &Path) -> anyhow::Result<Option<Region>> {
+    let Some(value) = value.filter(|value| !value.is_empty()) else {
         return Ok(None);
     };
-    match Region::parse(&set.to_string_lossy()) {
+    match Region::parse(&value.to_string_lossy()) {
         Ok(region) => Ok(Some(region)),
         Err(error) if has_store(data) => {
             tracing::warn!("{REGION} is ignored: {error}");
@@ -245,7 +245,7 @@ mod tests {
     use crate::cli::S3Args;
 
     #[test]
-    fn without_flags_all_is_default_and_nothing_fixed_is_asked_for() {
+    fn defaults_apply_without_flags() {
         let settings = Settings::new(ServeArgs::default()).unwrap();
         assert_eq!(settings.data, PathBuf::from("./holdfast-data"));
         assert_eq!(settings.listen.to_string(), "127.0.0.1:9000");
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_work_is_refused() {
+    fn a_shared_listen_address_or_invalid_domain_is_rejected() {
         let refused = |args| Settings::new(args).unwrap_err().to_string();
         let same: SocketAddr = "127.0.0.1:9001".parse().unwrap();
         assert!(

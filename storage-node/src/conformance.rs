@@ -100,7 +100,7 @@ impl Sample {
     }
 }
 
-async fn many_fragments_are_read_at_once(store: &dyn FragmentStore, drive: DriveId) {
+async fn read_many_returns_each_fragment(store: &dyn FragmentStore, drive: DriveId) {
     let [one, absent, two] =
         [(4096, 1), (10, 2), (1, 3)].map(|(len, seed)| Sample::new("copies:3", len, seed));
     for sample in [&one, &two] {
@@ -128,16 +128,16 @@ pub async fn all(store: &dyn FragmentStore) {
         .collect();
     let drive = *online.first().expect("the store has an online drive");
     written_fragments_read_back(store, drive).await;
-    any_run_of_blocks_can_be_read(store, drive).await;
-    an_identity_is_written_once(store, drive).await;
+    any_range_of_blocks_can_be_read(store, drive).await;
+    an_id_cannot_be_written_twice(store, drive).await;
     a_dropped_writer_leaves_nothing(store, drive).await;
     a_cancelled_commit_leaves_all_or_nothing(store, drive).await;
-    wrong_use_is_refused(store, drive).await;
+    contract_violations_are_rejected(store, drive).await;
     a_mismatched_header_is_refused(store, drive).await;
     deleted_fragments_are_absent(store, drive).await;
     a_listing_is_in_order_and_complete(store, drive).await;
     concurrent_operations_do_not_mix(store, drive).await;
-    many_fragments_are_read_at_once(store, drive).await;
+    read_many_returns_each_fragment(store, drive).await;
     an_unknown_drive_is_unavailable(store).await;
     if let Some(other) = online.get(1) {
         drives_are_independent(store, drive, *other).await;
@@ -186,7 +186,7 @@ async fn written_fragments_read_back(store: &dyn FragmentStore, drive: DriveId) 
     }
 }
 
-async fn any_run_of_blocks_can_be_read(store: &dyn FragmentStore, drive: DriveId) {
+async fn any_range_of_blocks_can_be_read(store: &dyn FragmentStore, drive: DriveId) {
     for sample in [
         Sample::new("1+0/4096", 30_000, 21),
         Sample::new("1+0/65536", 500_000, 22),
@@ -208,7 +208,7 @@ async fn any_run_of_blocks_can_be_read(store: &dyn FragmentStore, drive: DriveId
     }
 }
 
-async fn an_identity_is_written_once(store: &dyn FragmentStore, drive: DriveId) {
+async fn an_id_cannot_be_written_twice(store: &dyn FragmentStore, drive: DriveId) {
     for len in [1000, 1_000_000] {
         let first = Sample::new("copies:2", len, 31);
         let second = Sample::of(first.header.id.blob, "copies:2", len, 32);
@@ -218,7 +218,7 @@ async fn an_identity_is_written_once(store: &dyn FragmentStore, drive: DriveId) 
         };
         // The writer that reaches the drive first wins. With a remote store, that may be either
         // one.
-        let writer = begin(store, drive, &first, first.blocks.len()).await;
+        let writer = begin_write(store, drive, &first, first.blocks.len()).await;
         let other = second.put(store, drive).await;
         let (winner, loser) = match writer.commit().await {
             Ok(()) => (&first, other),
@@ -240,41 +240,41 @@ async fn a_dropped_writer_leaves_nothing(store: &dyn FragmentStore, drive: Drive
         let sample = Sample::new("copies:2", len, 41);
         let id = &sample.header.id;
         for written in 0..=sample.blocks.len() {
-            drop(begin(store, drive, &sample, written).await);
+            drop(begin_write(store, drive, &sample, written).await);
             assert_matches!(
                 store.stat(drive, id).await,
                 Err(StoreError::NotFound { .. })
             );
         }
         // The fragment id can be written again.
-        put_when_free(store, drive, &sample).await;
+        put_when_id_is_free(store, drive, &sample).await;
         sample.remove(store, drive).await;
     }
 }
 
 /// Creates a writer and writes `count` blocks. Retries while the id is in use, because a dropped
 /// writer is cleaned up in the background.
-async fn begin(
+async fn begin_write(
     store: &dyn FragmentStore,
     drive: DriveId,
     sample: &Sample,
     count: usize,
 ) -> Box<dyn FragmentWriter> {
-    let begun = async || {
+    let attempt = async || {
         let mut writer = store.create(drive, sample.header.clone()).await?;
         for block in &sample.blocks[..count] {
             writer.write_block(block.clone()).await?;
         }
         Ok(writer)
     };
-    when_free(begun).await
+    retry_while_id_in_use(attempt).await
 }
 
-async fn put_when_free(store: &dyn FragmentStore, drive: DriveId, sample: &Sample) {
-    when_free(async || sample.put(store, drive).await).await;
+async fn put_when_id_is_free(store: &dyn FragmentStore, drive: DriveId, sample: &Sample) {
+    retry_while_id_in_use(async || sample.put(store, drive).await).await;
 }
 
-async fn when_free<T>(attempt: impl AsyncFn() -> Result<T, StoreError>) -> T {
+async fn retry_while_id_in_use<T>(attempt: impl AsyncFn() -> Result<T, StoreError>) -> T {
     for _ in 0..1000 {
         match attempt().await {
             Err(StoreError::Exists { .. }) => {
@@ -292,7 +292,7 @@ async fn a_cancelled_commit_leaves_all_or_nothing(store: &dyn FragmentStore, dri
         .flat_map(|len| [(len, 0), (len, 1), (len, 2)])
     {
         let sample = Sample::new("copies:2", len, 51);
-        let writer = begin(store, drive, &sample, sample.blocks.len()).await;
+        let writer = begin_write(store, drive, &sample, sample.blocks.len()).await;
         let mut commit = writer.commit();
         for _ in 0..polls {
             if futures::poll!(&mut commit).is_ready() {
@@ -322,12 +322,14 @@ async fn a_cancelled_commit_leaves_all_or_nothing(store: &dyn FragmentStore, dri
     }
 }
 
-async fn wrong_use_is_refused(store: &dyn FragmentStore, drive: DriveId) {
-    fn is_contract<T>(done: Result<T, StoreError>) -> bool {
+async fn contract_violations_are_rejected(store: &dyn FragmentStore, drive: DriveId) {
+    fn is_contract_error<T>(done: Result<T, StoreError>) -> bool {
         matches!(done, Err(StoreError::Contract(_)))
     }
     let empty = Sample::new("4+2", 0, 61);
-    assert!(is_contract(store.create(drive, empty.header.clone()).await));
+    assert!(is_contract_error(
+        store.create(drive, empty.header.clone()).await
+    ));
     for len in [10_000, 1_000_000] {
         let sample = Sample::new("copies:2", len, 62);
         let id = &sample.header.id;
@@ -337,16 +339,16 @@ async fn wrong_use_is_refused(store: &dyn FragmentStore, drive: DriveId) {
             .expect("it is new");
         let short = sample.blocks[0].slice(1..);
         assert!(
-            is_contract(writer.write_block(short).await),
+            is_contract_error(writer.write_block(short).await),
             "a short block"
         );
         drop(writer);
-        let writer = begin(store, drive, &sample, 0).await;
-        assert!(is_contract(writer.commit().await), "no block at all");
-        let mut writer = begin(store, drive, &sample, sample.blocks.len()).await;
+        let writer = begin_write(store, drive, &sample, 0).await;
+        assert!(is_contract_error(writer.commit().await), "no block at all");
+        let mut writer = begin_write(store, drive, &sample, sample.blocks.len()).await;
         let extra = sample.blocks[0].clone();
         assert!(
-            is_contract(writer.write_block(extra).await),
+            is_contract_error(writer.write_block(extra).await),
             "a block too many"
         );
         drop(writer);
@@ -355,10 +357,10 @@ async fn wrong_use_is_refused(store: &dyn FragmentStore, drive: DriveId) {
             Err(StoreError::NotFound { .. })
         );
 
-        put_when_free(store, drive, &sample).await;
+        put_when_id_is_free(store, drive, &sample).await;
         let blocks = sample.header.blocks();
         for (first, count) in [(0, blocks + 1), (blocks, 1), (u64::MAX, 2)] {
-            assert!(is_contract(
+            assert!(is_contract_error(
                 store.read(drive, &sample.header, first, count).await
             ));
         }

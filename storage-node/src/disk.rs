@@ -218,9 +218,9 @@ fn read_joined(
     pieces: &mut [Buffer],
     offset: u64,
 ) -> io::Result<usize> {
-    let mut whole = vec![0; pieces.iter().map(|piece| piece.len()).sum()];
-    let len = file.read_at(&mut whole, offset)?;
-    let mut rest = &whole[..];
+    let mut joined = vec![0; pieces.iter().map(|piece| piece.len()).sum()];
+    let len = file.read_at(&mut joined, offset)?;
+    let mut rest = &joined[..];
     pieces
         .iter_mut()
         .try_for_each(|piece| io::Read::read_exact(&mut rest, piece))?;

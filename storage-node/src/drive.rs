@@ -283,7 +283,7 @@ impl Core {
     }
 
     /// Takes the lock that serializes the removal of this fragment's file.
-    fn removal(&self, id: &FragmentId) -> MutexGuard<'_, ()> {
+    fn lock_removal(&self, id: &FragmentId) -> MutexGuard<'_, ()> {
         let stripe = usize::from(id.blob.as_bytes()[15]) % self.removals.len();
         self.removals[stripe].lock()
     }
@@ -314,15 +314,15 @@ impl Core {
         subject: &str,
         found: &FragmentHeader,
     ) -> StoreError {
-        let other = (found.id != *id).then(|| Box::new(found.id.clone()));
-        let detail = match other {
+        let other_id = (found.id != *id).then(|| Box::new(found.id.clone()));
+        let detail = match other_id {
             Some(_) => "",
             None => " with another layout or length",
         };
         self.corrupt_as(
             id,
             format!("the {subject} is fragment {}{detail}", found.id),
-            other,
+            other_id,
         )
     }
 
@@ -794,12 +794,12 @@ impl Drop for LocalDrive {
             drop(running);
             drop(closing);
         };
-        let named = std::thread::Builder::new().name("close-drive".to_owned());
-        if named.spawn(close).is_err() {
+        let thread_builder = std::thread::Builder::new().name("close-drive".to_owned());
+        if thread_builder.spawn(close).is_err() {
             core.retire();
         } else if !core.health.calls().is_unresponsive() {
             drop(core);
-            let _in_time = closed.recv_timeout(outstanding::CALL_TIMEOUT);
+            let _ignored = closed.recv_timeout(outstanding::CALL_TIMEOUT);
         }
     }
 }

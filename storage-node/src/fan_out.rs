@@ -24,7 +24,7 @@ where
         let (queue, done) = (Arc::downgrade(&queue), done.clone());
         tokio::task::spawn_blocking(move || {
             while let Some(job) = queue.upgrade().and_then(|queue| pop(&queue)) {
-                let _is_awaited = done.send(job());
+                let _ignored = done.send(job());
             }
         })
     };
@@ -33,7 +33,7 @@ where
     let waiting = queue.lock().len();
     let mut threads: Vec<_> = (0..waiting).map(|_| start_thread()).collect();
     threads.extend(is_running.then_some(first));
-    let _in_time = timeout(limit, join_all(threads)).await;
+    let _timed_out = timeout(limit, join_all(threads)).await;
     results.try_iter().collect()
 }
 

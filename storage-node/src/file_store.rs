@@ -290,11 +290,11 @@ impl FileStore for ReadOnlyFileStore {
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
-        Err(closed())
+        Err(read_only_error())
     }
 
     fn remove(&self, _name: &str) -> io::Result<()> {
-        Err(closed())
+        Err(read_only_error())
     }
 }
 
@@ -331,7 +331,7 @@ impl FileWriter for NewFile {
                 }
                 Ok(())
             }
-            State::Broken => Err(broken(&path)),
+            State::Broken => Err(abandoned_file_failure(&path)),
         })?;
         self.len += bytes.len() as u64;
         Ok(())
@@ -342,7 +342,7 @@ impl FileWriter for NewFile {
         self.step(&core, |state| match state {
             State::StagedFile(staged) => staged.sync(),
             State::Published(file, _) => core.tree().sync_file(&**file, &path),
-            State::Broken => Err(broken(&path)),
+            State::Broken => Err(abandoned_file_failure(&path)),
         })
     }
 
@@ -351,7 +351,7 @@ impl FileWriter for NewFile {
         let core = Arc::clone(&self.core);
         let _guard = core.enter_io()?;
         let State::StagedFile(staged) = std::mem::replace(&mut self.state, State::Broken) else {
-            return Err(to_io_error(broken(&self.path)));
+            return Err(to_io_error(abandoned_file_failure(&self.path)));
         };
         match staged.publish(self.folder.name(), name) {
             Ok(file) => {
@@ -415,7 +415,7 @@ fn path(folder: FileStoreFolder, name: &str) -> io::Result<String> {
     Ok(format!("{}/{name}", folder.name()))
 }
 
-fn broken(path: &str) -> Failure {
+fn abandoned_file_failure(path: &str) -> Failure {
     Failure {
         op: Op::Write,
         path: path.to_owned(),
@@ -424,7 +424,7 @@ fn broken(path: &str) -> Failure {
 }
 
 /// Returns the error for a write to a drive that is not open.
-fn closed() -> io::Error {
+fn read_only_error() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "the drive is open read-only")
 }
 

@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_says_so() {
+    fn a_newer_format_version_is_reported() {
         let body = "holdfast-drive\nversion 2\nsomething new\n";
         let text = format!("{body}checksum {:016x}\n", checksum::of(body.as_bytes()));
         assert_eq!(decode(text.as_bytes()), Err(DecodeError::Newer(2)));
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_with_somebodys_files_is_not_formatted() {
+    fn a_non_empty_folder_is_not_formatted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         std::fs::create_dir(path.join(FRAGMENTS)).unwrap();

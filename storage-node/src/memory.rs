@@ -59,10 +59,10 @@ struct Inner {
     /// Drives that are unreachable, although their state does not show it.
     away: Vec<DriveId>,
     /// Scheduled values of `away`, each with the number of reads since the previous change.
-    changes: VecDeque<(usize, Vec<DriveId>)>,
+    scheduled_outages: VecDeque<(usize, Vec<DriveId>)>,
     reads: Vec<MemoryRead>,
     /// The zone of the process that reads and writes.
-    near: Option<String>,
+    local_zone: Option<String>,
     round_trips: BTreeMap<Region, Duration>,
     bytes_read: BTreeMap<DriveId, usize>,
 }
@@ -77,7 +77,7 @@ struct MemoryDrive {
 struct Fragment {
     header: FragmentHeader,
     blocks: Vec<Bytes>,
-    bad: BTreeSet<u64>,
+    corrupt_blocks: BTreeSet<u64>,
 }
 
 impl MemoryStore {
@@ -154,7 +154,7 @@ impl MemoryStore {
 
     /// Sets the zone of the process that reads and writes.
     pub fn set_near(&self, zone: &str) {
-        self.lock().near = Some(zone.to_owned());
+        self.lock().local_zone = Some(zone.to_owned());
     }
 
     /// Sets what the store reports as the round trip to a region. It delays nothing.
@@ -187,7 +187,9 @@ impl MemoryStore {
 
     /// Like `away`, but takes effect after `reads` more reads.
     pub fn away_after(&self, reads: usize, drives: &[DriveId]) {
-        self.lock().changes.push_back((reads, drives.to_vec()));
+        self.lock()
+            .scheduled_outages
+            .push_back((reads, drives.to_vec()));
     }
 
     /// Corrupts a block, so that it fails its checksum. Returns `false` if the block does not
@@ -195,7 +197,7 @@ impl MemoryStore {
     pub fn corrupt_block(&self, drive: DriveId, id: &FragmentId, block: u64) -> bool {
         self.with(drive, |drive| match drive.fragments.get_mut(id) {
             Some(fragment) if block < fragment.header.blocks() => {
-                fragment.bad.insert(block);
+                fragment.corrupt_blocks.insert(block);
                 true
             }
             _ => false,
@@ -255,12 +257,12 @@ impl MemoryStore {
     /// Returns the fragments that are being written, with their drives.
     pub fn writing(&self) -> Vec<(DriveId, FragmentId)> {
         let inner = self.lock();
-        let on = |it: &MemoryDrive| {
+        let pending_on_drive = |it: &MemoryDrive| {
             let id = it.drive.id;
             let ids = it.pending.iter().cloned();
             ids.map(move |fragment| (id, fragment)).collect::<Vec<_>>()
         };
-        inner.drives.iter().flat_map(on).collect()
+        inner.drives.iter().flat_map(pending_on_drive).collect()
     }
 
     /// Returns the number of blocks in `write_block` calls that have not returned.
@@ -269,7 +271,7 @@ impl MemoryStore {
     }
 
     /// Applies a drive's unreachability and injected faults before a call starts.
-    async fn reach(&self, id: DriveId, call: Call) -> Result<(), StoreError> {
+    async fn apply_faults(&self, id: DriveId, call: Call) -> Result<(), StoreError> {
         let faults = {
             let mut inner = self.lock();
             if inner.away.contains(&id) {
@@ -330,9 +332,9 @@ impl Inner {
     /// Records a read and applies any scheduled change of `away`.
     fn count(&mut self, read: MemoryRead) {
         self.reads.push(read);
-        match self.changes.front_mut() {
+        match self.scheduled_outages.front_mut() {
             Some((reads, _)) if *reads > 0 => *reads -= 1,
-            Some(_) => self.away = self.changes.pop_front().unwrap_or_default().1,
+            Some(_) => self.away = self.scheduled_outages.pop_front().unwrap_or_default().1,
             None => {}
         }
     }
@@ -359,7 +361,7 @@ impl MemoryDrive {
 
 impl Fragment {
     fn block(&self, number: u64) -> Option<Bytes> {
-        let is_intact = !self.bad.contains(&number);
+        let is_intact = !self.corrupt_blocks.contains(&number);
         is_intact.then(|| self.blocks.get(number as usize).cloned())?
     }
 }
@@ -404,7 +406,9 @@ impl FragmentWriter for MemoryWriter {
             return self.store.refuse(error);
         }
         let _held = BlockGuard::new(&self.store.shared.held_blocks);
-        self.store.reach(self.drive, Call::Write(number)).await?;
+        self.store
+            .apply_faults(self.drive, Call::Write(number))
+            .await?;
         self.store.open(self.drive, online, |_| Ok(()))?;
         // Copy the block as a real drive would, so that the caller's buffer is released.
         self.blocks.push(Bytes::copy_from_slice(&block));
@@ -416,21 +420,21 @@ impl FragmentWriter for MemoryWriter {
             let early = StoreError::Contract("commit before all blocks were written");
             return self.store.refuse(early);
         }
-        self.store.reach(self.drive, Call::Commit).await?;
+        self.store.apply_faults(self.drive, Call::Commit).await?;
         let (header, blocks) = (self.header.clone(), std::mem::take(&mut self.blocks));
         self.store.open(self.drive, online, |drive| {
             let fragment = Fragment {
                 header: header.clone(),
                 blocks,
-                bad: BTreeSet::new(),
+                corrupt_blocks: BTreeSet::new(),
             };
             let id = header.id;
             drive.fragments.insert(id.clone(), fragment);
-            let does = |fault| drive.faults.contains(&fault);
+            let has_fault = |fault| drive.faults.contains(&fault);
             let drive = drive.drive.id;
-            if does(MemoryFault::LostReply) {
+            if has_fault(MemoryFault::LostReply) {
                 Err(io(drive))
-            } else if does(MemoryFault::Twice) {
+            } else if has_fault(MemoryFault::Twice) {
                 Err(StoreError::Exists { drive, id })
             } else {
                 Ok(())
@@ -457,7 +461,7 @@ impl FragmentStore for MemoryStore {
         if header.is_empty() {
             return self.refuse(StoreError::Contract("the fragment is empty"));
         }
-        self.reach(drive, Call::Create).await?;
+        self.apply_faults(drive, Call::Create).await?;
         self.open(drive, online, |open| {
             let id = &header.id;
             if open.fragments.contains_key(id) || !open.pending.insert(id.clone()) {
@@ -492,7 +496,7 @@ impl FragmentStore for MemoryStore {
             first,
             count,
         });
-        self.reach(drive, Call::Read).await?;
+        self.apply_faults(drive, Call::Read).await?;
         let read = self.open(drive, DriveState::readable, |open| {
             let found = open.find(&header.id)?;
             if found.header != *header {
@@ -519,14 +523,14 @@ impl FragmentStore for MemoryStore {
     }
 
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
-        self.reach(drive, Call::Stat).await?;
+        self.apply_faults(drive, Call::Stat).await?;
         self.open(drive, DriveState::readable, |open| {
             Ok(open.find(id)?.header.clone())
         })
     }
 
     async fn delete(&self, drive: DriveId, id: &FragmentId) -> Result<Deleted, StoreError> {
-        self.reach(drive, Call::Delete).await?;
+        self.apply_faults(drive, Call::Delete).await?;
         self.open(drive, DriveState::is_online_or_draining, |open| {
             let found = open.fragments.remove(id).is_some();
             Ok(if found {
@@ -574,7 +578,7 @@ impl FragmentStore for MemoryStore {
     fn is_near(&self, drive: DriveId) -> bool {
         let inner = self.lock();
         let mut drives = inner.drives.iter().map(|it| &it.drive);
-        drives.any(|it| it.id == drive && inner.near.as_ref() == Some(&it.zone))
+        drives.any(|it| it.id == drive && inner.local_zone.as_ref() == Some(&it.zone))
     }
 }
 
@@ -586,12 +590,12 @@ mod tests {
     use crate::conformance::{self, Sample};
 
     #[tokio::test]
-    async fn it_is_a_fragment_store() {
+    async fn passes_the_conformance_suite() {
         conformance::all(&MemoryStore::with_drives(2, 2)).await;
     }
 
     #[tokio::test]
-    async fn its_faults_are_what_they_say() {
+    async fn injected_faults_take_effect() {
         let store = MemoryStore::with_drives(1, 1);
         let drive = store.drives()[0].id;
         let sample = Sample::new("1+0/4096", 10_000, 1);

@@ -251,7 +251,7 @@ impl Scrub {
                 next: Some(next),
             } => {
                 self.reading = Some((fragment, next));
-                self.count(read);
+                self.add_verified_bytes(read);
                 return Ok(StepResult::Read(read));
             }
             PieceCheck::Intact { bytes: read, .. } => {
@@ -268,7 +268,7 @@ impl Scrub {
             tracing::warn!(drive = %self.drive.id(), fragment = %fragment, ?finding, "the scrub found a bad fragment");
             report.bad(self.drive.id(), &fragment, finding).await?;
         }
-        self.count(bytes);
+        self.add_verified_bytes(bytes);
         self.finish_fragment(fragment, finding.is_some()).await?;
         Ok(StepResult::Read(bytes))
     }
@@ -349,7 +349,7 @@ impl Scrub {
         // Leave fragments written during this cycle to the next one. Otherwise a drive that is
         // written as fast as it is scrubbed would never finish. Timestamps in the future do not
         // count as new.
-        let is_new = cursor.now.began_ms + 1..=self.clock.now_ms();
+        let during_cycle_ms = cursor.now.began_ms + 1..=self.clock.now_ms();
         let mut after = self.last_listed.take().or_else(|| cursor.after.clone());
         loop {
             while let Some(fragment) = self.page.pop_front() {
@@ -357,7 +357,7 @@ impl Scrub {
                 if fragment
                     .blob
                     .made_ms()
-                    .is_some_and(|made_ms| is_new.contains(&made_ms))
+                    .is_some_and(|made_ms| during_cycle_ms.contains(&made_ms))
                 {
                     continue;
                 }
@@ -374,7 +374,7 @@ impl Scrub {
         }
     }
 
-    fn count(&mut self, bytes: u64) {
+    fn add_verified_bytes(&mut self, bytes: u64) {
         if let Some(loaded) = &mut self.loaded {
             loaded.cursor.bytes += bytes;
         }
@@ -446,8 +446,8 @@ impl Scrub {
         };
         let mut next = self.page.front().cloned();
         if next.is_none() && !cursor.is_done {
-            let last_listed = self.drive.list(cursor.after.as_ref(), 1).await;
-            next = last_listed.unwrap_or_default().pop();
+            let listed = self.drive.list(cursor.after.as_ref(), 1).await;
+            next = listed.unwrap_or_default().pop();
         }
         self.drive.set_scrub_progress(ScrubProgress {
             cycles: cursor.cycles,
@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn in_the_first_cycle_what_comes_next_was_never_verified() {
+    fn verified_since_is_the_write_time_in_the_first_cycle() {
         let cursor = Cursor {
             now: pass(1000, &[]),
             ..Cursor::default()
@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn later_it_was_verified_when_the_cycle_before_came_by() {
+    fn verified_since_uses_the_marks_of_the_previous_cycle() {
         let cursor = Cursor {
             before: Some(pass(1000, &[(1100, 10), (1200, 20), (1300, 30)])),
             now: pass(2000, &[]),

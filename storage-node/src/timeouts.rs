@@ -101,16 +101,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_that_hangs_is_given_up_and_asked_again_once_it_answers() {
+    fn a_hung_path_fails_fast_until_its_access_returns() {
         assert_eq!(run_with_timeout("here", || 7).unwrap(), 7);
-        let (receiver, path) = mpsc::channel::<()>();
-        let hanging = run_with_limit("there", Duration::from_millis(1), move || path.recv());
+        let (unblock, blocker) = mpsc::channel::<()>();
+        let hanging = run_with_limit("there", Duration::from_millis(1), move || blocker.recv());
         assert_eq!(hanging.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert!(is_unresponsive("there"));
         let again: io::Result<()> = run_with_timeout("there", || panic!("asked while it hangs"));
         assert_eq!(again.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!(run_with_timeout("elsewhere", || 7).unwrap(), 7);
-        receiver.send(()).unwrap();
+        unblock.send(()).unwrap();
         while is_unresponsive("there") {
             std::thread::yield_now();
         }

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_an_hour_and_says_nothing() {
+    fn the_default_grace_is_an_hour_without_warnings() {
         let config = WorkerConfig::default();
         assert_eq!(config.garbage_grace_seconds, 3600);
         assert_eq!(config.check(), Ok(()));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_age_that_a_write_may_reach_is_warned_of() {
+    fn a_short_unknown_age_causes_a_warning() {
         let config = WorkerConfig {
             unknown_age_seconds: 60,
             ..WorkerConfig::default()
@@ -232,20 +232,23 @@ mod tests {
 
     #[test]
     fn a_short_lifecycle_day_is_warned_of() {
-        let of = |seconds| WorkerConfig {
+        let with_day = |seconds| WorkerConfig {
             lifecycle_day_seconds: Some(seconds),
             ..WorkerConfig::default()
         };
-        assert_eq!(of(10).check(), Ok(()));
-        assert_eq!(of(10).warnings()[0].0, "lifecycle_day_seconds");
-        assert!(of(10).warnings()[0].1.contains("8640 times as early"));
-        assert!(of(86_400).warnings().is_empty(), "that is a day");
-        assert_eq!(of(0).check().unwrap_err().field, "lifecycle_day_seconds");
-        assert!(of(86_401).check().is_err());
+        assert_eq!(with_day(10).check(), Ok(()));
+        assert_eq!(with_day(10).warnings()[0].0, "lifecycle_day_seconds");
+        assert!(with_day(10).warnings()[0].1.contains("8640 times as early"));
+        assert!(with_day(86_400).warnings().is_empty(), "that is a day");
+        assert_eq!(
+            with_day(0).check().unwrap_err().field,
+            "lifecycle_day_seconds"
+        );
+        assert!(with_day(86_401).check().is_err());
     }
 
     #[test]
-    fn looks_at_samples_are_in_the_order_of_time() {
+    fn sample_delays_must_be_ascending() {
         let config = WorkerConfig {
             sample_after_seconds: [60, 30, 90],
             ..WorkerConfig::default()

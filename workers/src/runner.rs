@@ -83,26 +83,26 @@ impl Workers {
         let (row, wake_up) = table.add(&*worker);
         let leases = self.0.leases.as_ref().map(|(leases, _)| leases);
         let lease_guard = LeaseGuard::new(leases, &mut *worker);
-        let (all, own) = (self.0.stop.clone(), self.0.stop.child_token());
-        let (ended, pending) = (own.clone(), self.0.pending.clone());
+        let (stop_all, stop_worker) = (self.0.stop.clone(), self.0.stop.child_token());
+        let (task_stop, pending) = (stop_worker.clone(), self.0.pending.clone());
         let mut tasks = self.0.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             let context = RunContext {
-                stop: &ended,
+                stop: &task_stop,
                 wake_up: &wake_up,
                 table: &table,
                 pending: &pending,
                 row,
             };
             run(worker, lease_guard, &context).await;
-            if all.is_cancelled() {
+            if stop_all.is_cancelled() {
                 table.change(row, |status| status.state = WorkerState::Stopped);
             } else {
                 table.remove(row);
             }
         });
-        own
+        stop_worker
     }
 
     /// Returns the cluster-wide name of the lease for this region's workers that move fragments.
@@ -307,12 +307,12 @@ async fn rest(stop: &CancellationToken, wake_up: Option<&Notify>, pause: Duratio
 }
 
 /// Returns how long to rest after a step. A busy worker works for at most its share of the time,
-/// which leaves the drives and the metadata writer free for requests. `longest` caps the rest after
+/// which leaves the drives and the metadata writer free for requests. `max_rest` caps the rest after
 /// a long step.
-fn rest_after(worked: Duration, pace_percent: u8, longest: Duration) -> Duration {
+fn rest_after(worked: Duration, pace_percent: u8, max_rest: Duration) -> Duration {
     let pace = u32::from(pace_percent.clamp(1, 100));
     let share = |time: Duration| time * (100 - pace) / pace;
-    share(worked).min(share(longest)).max(MIN_REST)
+    share(worked).min(share(max_rest)).max(MIN_REST)
 }
 
 const MIN_REST: Duration = Duration::from_millis(1);
@@ -399,13 +399,13 @@ mod tests {
     }
 
     /// One of several workers with the same name. Records the paces that it is given.
-    struct OneOfSome {
+    struct PaceRecorder {
         subject: &'static str,
         seen: Arc<Mutex<Vec<(&'static str, u8)>>>,
     }
 
     #[boxed]
-    impl Worker for OneOfSome {
+    impl Worker for PaceRecorder {
         fn name(&self) -> &'static str {
             "some"
         }
@@ -436,9 +436,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_read_from_before_its_commit_does_not_undo_an_order() {
+    async fn a_stale_read_does_not_undo_an_unsaved_order() {
         let table = WorkerTable::default();
-        table.add(&OneOfSome {
+        table.add(&PaceRecorder {
             subject: "a",
             seen: Arc::default(),
         });
@@ -464,9 +464,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn orders_reach_all_of_a_name_and_those_that_start_later() {
+    async fn orders_apply_to_running_and_later_workers_with_the_same_name() {
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let one = |subject| OneOfSome {
+        let one = |subject| PaceRecorder {
             subject,
             seen: Arc::clone(&seen),
         };
@@ -514,10 +514,10 @@ mod tests {
     }
 
     /// Records the calls that it receives.
-    struct Told(Arc<Mutex<Vec<&'static str>>>);
+    struct CallRecorder(Arc<Mutex<Vec<&'static str>>>);
 
     #[boxed]
-    impl Worker for Told {
+    impl Worker for CallRecorder {
         fn leased(&mut self) -> Option<&mut Metadata> {
             None
         }
@@ -546,8 +546,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_worker_is_told_of_pauses_also_of_one_before_its_first_step() {
-        let told = Arc::new(Mutex::new(Vec::new()));
+    async fn a_worker_is_notified_of_pauses_even_before_its_first_step() {
+        let calls = Arc::new(Mutex::new(Vec::new()));
         let workers = Workers::new();
         let table = workers.table();
         let paused = Orders {
@@ -555,20 +555,20 @@ mod tests {
             paused: true,
         };
         table.remember("told", paused);
-        workers.start(Told(Arc::clone(&told)));
+        workers.start(CallRecorder(Arc::clone(&calls)));
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(*told.lock(), ["pause"]);
+        assert_eq!(*calls.lock(), ["pause"]);
         for is_paused in [false, true, false] {
             let ordered = table.order("told", |orders| orders.paused = is_paused);
             assert!(ordered.is_some());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let expected = ["pause", "go on", "work", "pause", "go on", "work"];
-        assert_eq!(*told.lock(), expected);
+        assert_eq!(*calls.lock(), expected);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_worker_that_waits_looks_at_once_when_asked_to() {
+    async fn waking_an_idle_worker_runs_a_step_at_once() {
         let steps = Arc::new(AtomicU64::new(5));
         let workers = Workers::new();
         workers.start(Scripted {
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn rests_are_the_rest_of_the_time() {
+    fn rests_follow_the_pace_within_their_bounds() {
         let [worked, longest] = [100, 250].map(Duration::from_millis);
         let rest = |worked, pace| rest_after(worked, pace, longest).as_millis();
         assert_eq!(rest(worked, 50), 100);
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_step_that_does_not_end_does_not_hold_up_the_stop() {
+    async fn stop_aborts_a_step_at_the_deadline() {
         let workers = Workers::new();
         workers.start(Slow(Arc::new(AtomicU64::new(0))));
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -145,7 +145,7 @@ impl Admin {
             },
         };
         let mut report = Report::new(self.json, args.dry_run || args.check);
-        let mut last = if args.dry_run || args.check {
+        let mut final_plan = if args.dry_run || args.check {
             let cluster = run.read_cluster().await?;
             preview(&run.file, cluster, options)
         } else {
@@ -153,13 +153,13 @@ impl Admin {
         };
         if args.check {
             // These entities were taken out of the file, so they are reported as undeclared.
-            last.left.retain(|it| !it.what.starts_with("IAM "));
-            return report.finish_check(last, self.undeclared(&run.file).await?);
+            final_plan.left.retain(|it| !it.what.starts_with("IAM "));
+            return report.finish_check(final_plan, self.undeclared(&run.file).await?);
         }
         if args.partial {
-            plan::regions::defer_remote(&mut last);
+            plan::regions::defer_remote(&mut final_plan);
         }
-        report.finish(last)
+        report.finish(final_plan)
     }
 }
 
@@ -175,7 +175,7 @@ impl Run<'_> {
             let mut cluster = self.read_cluster().await?;
             cluster.zones_are_fresh = zones_are_fresh;
             let plan = plan(&self.file, &cluster, options);
-            let next = plan.next_step(|it| report.has(it));
+            let next = plan.next_step(|it| report.was_attempted(it));
             if let Some(node) = self.offline_node(&cluster, next.is_empty()) {
                 let cause = format!("node {} is offline: {}", node.name, node.reason);
                 if self.retry.wait(&cause).await {
@@ -188,11 +188,12 @@ impl Run<'_> {
             };
             let is_bucket_change = |it: &&Change| (Stage::Bucket..Stage::Key).contains(&it.stage);
             let mut bucket_changes = plan.changes.iter().filter(is_bucket_change);
-            let is_refused = plan
+            let has_bucket_problem = plan
                 .problems
                 .iter()
                 .any(|it| it.what.starts_with("bucket "));
-            if stage == Stage::Key && (is_refused || bucket_changes.any(|it| report.has_failed(it)))
+            if stage == Stage::Key
+                && (has_bucket_problem || bucket_changes.any(|it| report.has_failed(it)))
             {
                 let reason =
                     "not tried, so that nothing is written to a bucket that lacks its settings";
@@ -213,12 +214,13 @@ impl Run<'_> {
         cluster: &'c Cluster,
         is_all_else_done: bool,
     ) -> Option<&'c NodeView> {
-        let is_named = |name: &str| {
+        let is_declared_in_this_region = |name: &str| {
             let mut entries = self.file.node.iter();
             entries.any(|it| it.name() == name && remote_region(it, cluster).is_none())
         };
         let mut offline = cluster.nodes.iter().filter(|it| !it.online);
-        offline.find(|it| is_named(&it.name) && (is_all_else_done || it.drives == 0))
+        offline
+            .find(|it| is_declared_in_this_region(&it.name) && (is_all_else_done || it.drives == 0))
     }
 
     /// Makes changes that are independent of each other. Changes that failed temporarily are
@@ -366,14 +368,14 @@ impl Run<'_> {
         let links = self.get(api::ListLinks.request()).await?.links;
         for entry in self.file.link.clone() {
             let (name, fields) = (entry.name(), entry.fields());
-            let has_its_key = links.iter().any(|it| {
+            let has_same_access_key = links.iter().any(|it| {
                 it.name == name
                     && fields
                         .access_key
                         .as_ref()
                         .is_none_or(|key| *key == it.access_key)
             });
-            if has_its_key && fields.secret_key.is_some() {
+            if has_same_access_key && fields.secret_key.is_some() {
                 let secret = plan::links::select_fields(fields, &["secret"]);
                 if !self
                     .get(api::CompareLinkSecret::new(name).with(&secret))
@@ -426,16 +428,16 @@ impl Run<'_> {
             .filter(|it| it.has_history() && exists(it.name()));
         for entry in entries.cloned().collect::<Vec<_>>() {
             let name = entry.name();
-            let now = self.get(api::GetHistory::new(name).request()).await?;
+            let current = self.get(api::GetHistory::new(name).request()).await?;
             let mut wanted = entry.snapshot_schedules.iter().flatten();
             let adds_schedule =
-                wanted.any(|it| settings::find(&now.settings, it.every_seconds).is_none());
+                wanted.any(|it| settings::find(&current.settings, it.every_seconds).is_none());
             let history = BucketHistory {
-                snapshots: match adds_schedule && now.snapshots > 0 {
+                snapshots: match adds_schedule && current.snapshots > 0 {
                     true => self.admin.all_snapshots(name).await?,
                     false => Vec::new(),
                 },
-                settings: now.settings,
+                settings: current.settings,
             };
             cluster.histories.insert(name.to_owned(), history);
         }

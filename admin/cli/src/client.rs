@@ -120,12 +120,13 @@ impl Client {
             bail!("{target} did not respond in {} s", limit.as_secs());
         };
         let (status, body) = response.with_context(|| format!("can't reach {target}"))?;
-        let refused = self.credentials.as_ref();
-        let refused = refused.filter(|_| status == StatusCode::FORBIDDEN);
+        let refused_credentials = self.credentials.as_ref();
+        let refused_credentials = refused_credentials.filter(|_| status == StatusCode::FORBIDDEN);
         Ok(ApiResponse {
             status,
             body,
-            signer: refused.map(|it| format!("{} from {}", it.key.access_key, it.source)),
+            signer: refused_credentials
+                .map(|it| format!("{} from {}", it.key.access_key, it.source)),
             view: PhantomData,
         })
     }

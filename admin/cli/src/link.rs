@@ -292,8 +292,11 @@ pub(super) fn problem_lines(subject: &str, first: &[KeyProblem], total: u64) -> 
             printable(&it.reason)
         )
     });
-    let more = total.saturating_sub(first.len() as u64);
+    let remaining = total.saturating_sub(first.len() as u64);
     lines
-        .chain((more > 0).then(|| format!("{subject}: {more} more are in the server's log\n")))
+        .chain(
+            (remaining > 0)
+                .then(|| format!("{subject}: {remaining} more are in the server's log\n")),
+        )
         .collect()
 }

@@ -279,11 +279,11 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
         Err(error) if error.code() == "NoSuchBucketPolicy" => Value::Null,
         response => serde_json::from_str(&response?.text().await?)?,
     };
-    let all = match &current["Statement"] {
-        Value::Array(all) => all.clone(),
+    let statements = match &current["Statement"] {
+        Value::Array(statements) => statements.clone(),
         one => Vec::from_iter(one.is_object().then(|| one.clone())),
     };
-    let (for_prefix, mut others): (Vec<_>, _) = anonymous::split(all)
+    let (for_prefix, mut other_statements): (Vec<_>, _) = anonymous::split(statements)
         .into_iter()
         .partition(|it| anonymous::is_for(it, name, prefix));
     let (document, access) = match Vec::from_iter(words.iter().map(String::as_str))[..] {
@@ -297,7 +297,7 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
                 (true, true) => "public",
                 (true, false) => "download",
                 (false, true) => "upload",
-                (false, false) if others.is_empty() => "private",
+                (false, false) if other_statements.is_empty() => "private",
                 (false, false) => "custom",
             };
             return out(&format!("Access permission for `{text}` is `{access}`\n"));
@@ -312,10 +312,10 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
             let is_public = |it: &Value| {
                 it["Effect"] == "Allow" && it["Principal"].to_string().contains("\"*\"")
             };
-            others.retain(|it| !(new.is_empty() && prefix.is_empty() && is_public(it)));
-            others.extend(new);
+            other_statements.retain(|it| !(new.is_empty() && prefix.is_empty() && is_public(it)));
+            other_statements.extend(new);
             (
-                (!others.is_empty()).then(|| anonymous::document(&others)),
+                (!other_statements.is_empty()).then(|| anonymous::document(&other_statements)),
                 access,
             )
         }

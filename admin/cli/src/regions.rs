@@ -198,7 +198,7 @@ impl Admin {
         // error, so that a caller who may not list them still gets a plan.
         let histories = self.all_histories().await.unwrap_or_default();
         let counts = buckets.iter().map(|bucket| bucket.objects.count);
-        let all = counts.chain(histories.iter().map(|it| it.kept.count)).sum();
+        let total_versions = counts.chain(histories.iter().map(|it| it.kept.count)).sum();
         let progress = Progress::start(self.json, "checking objects");
         let mut plan = Plan {
             outage: self.outage(&name).await.ok(),
@@ -234,7 +234,11 @@ impl Admin {
                 if list {
                     lost.versions.extend(page.versions);
                 }
-                progress.set(Position::new("checking objects", plan.looked_at, all));
+                progress.set(Position::new(
+                    "checking objects",
+                    plan.looked_at,
+                    total_versions,
+                ));
                 match page.next {
                     Some(next) => request.after = Some(next),
                     None => break,
@@ -249,10 +253,10 @@ impl Admin {
         // plan.
         let replication = self.fetch(api::GetReplication::new()).await.ok();
         let as_of_ms = replication.as_ref().map_or(0, |it| it.as_of_ms);
-        let losing = BTreeSet::from_iter(plan.buckets.iter().map(|it| &it.bucket));
+        let buckets_with_losses = BTreeSet::from_iter(plan.buckets.iter().map(|it| &it.bucket));
         let points = replication.into_iter().flat_map(|it| it.safe_points);
         plan.safe_points = points
-            .filter(|it| it.region != plan.region && losing.contains(&it.bucket))
+            .filter(|it| it.region != plan.region && buckets_with_losses.contains(&it.bucket))
             .collect();
         let takeover = plan
             .outage
@@ -299,30 +303,35 @@ impl Admin {
             );
         }
         let progress = Progress::start(self.json, "forgetting objects and parts");
-        let mut all = ForgetReport::default();
+        let mut report = ForgetReport::default();
         let mut forget = api::ForgetRegion::new(&name);
         let total_lost = loop {
             let part = self.fetch(forget.request()).await?;
-            all.blobs += part.blobs;
-            all.lost += part.lost;
-            progress.set(Position::new("forgetting objects and parts", all.blobs, 0));
+            report.blobs += part.blobs;
+            report.lost += part.lost;
+            progress.set(Position::new(
+                "forgetting objects and parts",
+                report.blobs,
+                0,
+            ));
             match part.next {
                 Some(next) => forget.after = Some(next),
                 None => break part.total_lost,
             }
         };
-        all.lost = all.lost.max(total_lost.unwrap_or(0));
+        report.lost = report.lost.max(total_lost.unwrap_or(0));
         progress.stop();
-        if all.lost > 0 {
+        if report.lost > 0 {
             // Ignore errors: the region is forgotten even if this key may not list the losses.
             let first = api::ListLostVersions::new().limit(Some(LOSSES_SHOWN));
             let page = self.fetch(first.request()).await;
-            all.versions = page.map(|it| it.versions).unwrap_or_default();
+            report.versions = page.map(|it| it.versions).unwrap_or_default();
         }
         let replication = self.fetch(api::GetReplication::new()).await;
-        all.loss_points = replication.map(|it| it.loss_points).unwrap_or_default();
-        self.print_value(&all, |all| {
-            describe_forgotten(&name, all) + &safe_points::describe_loss_points(&all.loss_points)
+        report.loss_points = replication.map(|it| it.loss_points).unwrap_or_default();
+        self.print_value(&report, |report| {
+            describe_forgotten(&name, report)
+                + &safe_points::describe_loss_points(&report.loss_points)
         })
     }
 
@@ -358,13 +367,13 @@ impl Admin {
     }
 }
 
-fn describe_forgotten(region: &str, all: &ForgetReport) -> String {
+fn describe_forgotten(region: &str, report: &ForgetReport) -> String {
     let ForgetReport {
         blobs,
         lost,
         versions,
         ..
-    } = all;
+    } = report;
     let removed = format!("removed region {region} ({blobs} objects or parts in this run)");
     if *lost == 0 {
         return format!("{removed}: no existing object lost data with it\n");

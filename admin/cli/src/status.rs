@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_that_fails_is_always_critical() {
+    fn failed_status_request_always_yields_a_critical_finding() {
         let finding = |severity, code| Finding::new(severity, code, "", "", "");
         let codes = |findings| {
             let all = with_status_failure(findings, "no worker").into_iter();

@@ -226,12 +226,12 @@ fn list(view: &WebhooksView) -> String {
         ]);
     }
     let is_unknown = view.webhooks.iter().any(|it| it.delivery.is_none());
-    let hint = unknown_hint(is_unknown, view.delivered_by.as_deref());
+    let hint = missing_status_hint(is_unknown, view.delivered_by.as_deref());
     format!("{table}\n{hint}")
 }
 
 /// Names the process to query if this server has no delivery status.
-fn unknown_hint(is_unknown: bool, delivered_by: Option<&str>) -> String {
+fn missing_status_hint(is_unknown: bool, delivered_by: Option<&str>) -> String {
     match delivered_by {
         _ if !is_unknown => String::new(),
         Some(process) => format!(
@@ -259,7 +259,10 @@ fn status(view: &WebhookStatusView) -> String {
         waiting(&delivery),
     );
     let is_unknown = webhook.delivery.is_none();
-    text.push_str(&unknown_hint(is_unknown, view.delivered_by.as_deref()));
+    text.push_str(&missing_status_hint(
+        is_unknown,
+        view.delivered_by.as_deref(),
+    ));
     if let Some(error) = &delivery.last_error {
         text.push_str(&format!("error    {error}\n"));
     }

@@ -44,13 +44,13 @@ fn is_count_inconclusive(old: &Finding, facts: &Facts) -> bool {
 
 /// Returns whether the finding `new` is reported in place of `old`.
 fn hides(new: &Finding, old: &Finding) -> bool {
-    let (wide, subject) = (&new.subject, &old.subject);
-    let is_related = overlaps(wide, subject);
+    let (new_subject, old_subject) = (&new.subject, &old.subject);
+    let is_related = overlaps(new_subject, old_subject);
     match (new.code, old.code) {
         // The same problem, now with more or fewer drives, nodes or workers.
         (new, old) if new == old => is_related,
         (_, Code::ReadsFailing | Code::WritesFailing) => {
-            explains(new, old.code, subject.region.as_deref())
+            explains(new, old.code, old_subject.region.as_deref())
         }
         (_, Code::RegionOffline) | (Code::NodeOffline, Code::ZoneOffline) => false,
         (
@@ -63,13 +63,13 @@ fn hides(new: &Finding, old: &Finding) -> bool {
         )
         | (Code::SingleSite, Code::DatabaseServerOffline | Code::DatabaseStandbyBehind) => true,
         (Code::RegionOffline | Code::ProcessOffline, old) if is_from_heartbeats(old) => true,
-        (Code::RegionOffline, _) if subject.process.is_some() => is_related,
+        (Code::RegionOffline, _) if old_subject.process.is_some() => is_related,
         (Code::RegionOffline, _) => {
-            is_related && (subject.region.is_some() || !subject.nodes.is_empty())
+            is_related && (old_subject.region.is_some() || !old_subject.nodes.is_empty())
         }
-        (Code::ZoneOffline | Code::NodeOffline, _) => is_related && !subject.nodes.is_empty(),
-        (Code::DriveOffline, _) => is_related && !subject.folders.is_empty(),
-        (Code::ProcessOffline, _) => is_related && subject.process.is_some(),
+        (Code::ZoneOffline | Code::NodeOffline, _) => is_related && !old_subject.nodes.is_empty(),
+        (Code::DriveOffline, _) => is_related && !old_subject.folders.is_empty(),
+        (Code::ProcessOffline, _) => is_related && old_subject.process.is_some(),
         (Code::DatabaseServerOffline, Code::DatabaseStandbyBehind)
         | (Code::NoWorker, Code::NoRecoveryPoint | Code::RecoveryPointOld)
         | (Code::NoRecoveryPoint, Code::RecoveryPointOld)

@@ -157,9 +157,9 @@ impl Reporter {
         let mut findings = evaluate(&facts);
         findings.retain(|it| it.code != Code::AlertWebhookFailing);
         // Name the host, because another process may post the finding.
-        let own = format!("the process on {}", self.webhook.host);
+        let process_description = format!("the process on {}", self.webhook.host);
         for finding in &mut findings {
-            finding.cause = finding.cause.replace("this process", &own);
+            finding.cause = finding.cause.replace("this process", &process_description);
         }
         self.tracker
             .observe(&findings, ROUNDS_PER_DELAY + extra_rounds, |old| {

@@ -117,42 +117,42 @@ impl Tracker {
         }
         let urgent = problems
             .iter()
-            .filter(|(_, it)| self.is_urgent(&it.finding));
+            .filter(|(_, tracked)| self.is_urgent(&tracked.finding));
         let urgent: Vec<String> = urgent.map(|(id, _)| id.clone()).collect();
-        for (id, it) in &mut self.all {
-            let is_open = matches!(it.state, State::Present | State::Absent);
+        for (id, tracked) in &mut self.all {
+            let is_open = matches!(tracked.state, State::Present | State::Absent);
             if let Some(problem) = problems.remove(id) {
-                (it.problem, it.rounds_found, it.rounds_absent) =
-                    (problem, it.rounds_found.saturating_add(1), 0);
-                let lasted = u32::from(urgent.contains(id)) * ROUNDS_PER_DELAY;
-                if is_open || it.rounds_found + lasted > begin_after {
-                    it.state = State::Present;
+                (tracked.problem, tracked.rounds_found, tracked.rounds_absent) =
+                    (problem, tracked.rounds_found.saturating_add(1), 0);
+                let urgency_bonus_rounds = u32::from(urgent.contains(id)) * ROUNDS_PER_DELAY;
+                if is_open || tracked.rounds_found + urgency_bonus_rounds > begin_after {
+                    tracked.state = State::Present;
                 }
             } else if is_open {
-                it.rounds_absent = if is_hidden(&it.problem.finding) {
+                tracked.rounds_absent = if is_hidden(&tracked.problem.finding) {
                     0
                 } else {
-                    it.rounds_absent + 1
+                    tracked.rounds_absent + 1
                 };
-                it.state = State::Absent;
-                if it.rounds_absent
-                    > if it.is_flapping {
+                tracked.state = State::Absent;
+                if tracked.rounds_absent
+                    > if tracked.is_flapping {
                         FLAP_END_ROUNDS
                     } else {
                         ROUNDS_PER_DELAY
                     }
                 {
-                    it.end();
+                    tracked.end();
                 }
             } else {
-                it.rounds_absent += 1;
-                if it.rounds_absent > ROUNDS_PER_DELAY {
-                    it.rounds_found = 0;
+                tracked.rounds_absent += 1;
+                if tracked.rounds_absent > ROUNDS_PER_DELAY {
+                    tracked.rounds_found = 0;
                 }
             }
         }
         self.all
-            .retain(|_, it| it.rounds_absent <= FLAP_WINDOW_ROUNDS);
+            .retain(|_, tracked| tracked.rounds_absent <= FLAP_WINDOW_ROUNDS);
     }
 }
 

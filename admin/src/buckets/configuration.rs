@@ -26,7 +26,7 @@ async fn show(
     catalog: &Catalog,
     call: &Call<api::GetBucketConfiguration>,
 ) -> Reply<BucketConfiguration> {
-    let found = context(catalog, &call.params.bucket).await?;
+    let bucket_context = context(catalog, &call.params.bucket).await?;
     for action in [
         "s3:GetBucketCORS",
         "s3:GetEncryptionConfiguration",
@@ -34,7 +34,7 @@ async fn show(
         "s3:GetBucketNotification",
         "s3:GetBucketWebsite",
     ] {
-        authorize(catalog, call.caller()?, &found, action).await?;
+        authorize(catalog, call.caller()?, &bucket_context, action).await?;
     }
     let (s3, request) = (&catalog.operations, internal_request(catalog));
     let bucket = parse_name(&call.params.bucket)?;
@@ -52,7 +52,7 @@ async fn show(
     Ok(BucketConfiguration {
         cors: Some(cors_rules.map(Into::into).collect()),
         encryption: Some(encryption.map(Into::into).unwrap_or_default()),
-        tags: Some(found.tags.clone()),
+        tags: Some(bucket_context.tags.clone()),
         events: Some(events.rules().iter().map(Into::into).collect()),
         website: Some(website.map(Into::into).unwrap_or_default()),
     })
@@ -61,7 +61,7 @@ async fn show(
 async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) -> Reply<DoneView> {
     call.audit_body();
     let (name, caller) = (call.params.bucket.as_str(), call.caller()?);
-    let (found, bucket) = (context(catalog, name).await?, parse_name(name)?);
+    let (bucket_context, bucket) = (context(catalog, name).await?, parse_name(name)?);
     let change = call.body()?.to_s3().map_err(AdminError::invalid)?;
     for (is_needed, action) in [
         (change.cors.is_some(), "s3:PutBucketCORS"),
@@ -75,12 +75,12 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
         ),
     ] {
         if is_needed {
-            authorize(catalog, caller, &found, action).await?;
+            authorize(catalog, caller, &bucket_context, action).await?;
         }
     }
     let (s3, request) = (&catalog.operations, &internal_request(catalog));
     let bucket = || bucket.clone();
-    let whole = || BucketInput { bucket: bucket() };
+    let bucket_input = || BucketInput { bucket: bucket() };
     match change.cors {
         Some(Some(configuration)) => {
             let input = PutBucketCorsInput {
@@ -89,7 +89,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
             };
             s3.put_bucket_cors(request, input).await?;
         }
-        Some(None) => s3.delete_bucket_cors(request, whole()).await?,
+        Some(None) => s3.delete_bucket_cors(request, bucket_input()).await?,
         None => {}
     }
     match change.encryption {
@@ -98,7 +98,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
             let input = PutBucketEncryptionInput { bucket, encryption };
             s3.put_bucket_encryption(request, input).await?;
         }
-        Some(None) => s3.delete_bucket_encryption(request, whole()).await?,
+        Some(None) => s3.delete_bucket_encryption(request, bucket_input()).await?,
         None => {}
     }
     if let Some(tags) = change.tags {
@@ -117,7 +117,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
         // the author is stored with them.
         let author = match caller.identity.is_cluster_root() {
             true => Arc::clone(&caller.identity),
-            false => acting_identity(catalog, caller, &found).await?,
+            false => acting_identity(catalog, caller, &bucket_context).await?,
         };
         let request = request_as(catalog, caller, author);
         let put = s3.put_bucket_notification_configuration(&request, input);
@@ -131,7 +131,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
             };
             s3.put_bucket_website(request, input).await?;
         }
-        Some(None) => s3.delete_bucket_website(request, whole()).await?,
+        Some(None) => s3.delete_bucket_website(request, bucket_input()).await?,
         None => {}
     }
     let done = format!("changed the configuration of bucket {name}");

@@ -31,13 +31,13 @@ use crate::iam::bucket_access::{authorize, context};
 handlers!(Catalog: show, change);
 
 async fn show(catalog: &Catalog, call: &Call<api::GetBucketRetention>) -> Reply<RetentionView> {
-    let found = context(catalog, &call.params.bucket).await?;
+    let bucket_context = context(catalog, &call.params.bucket).await?;
     for action in [
         "s3:GetBucketVersioning",
         "s3:GetBucketObjectLockConfiguration",
         "s3:GetLifecycleConfiguration",
     ] {
-        authorize(catalog, call.caller()?, &found, action).await?;
+        authorize(catalog, call.caller()?, &bucket_context, action).await?;
     }
     let (s3, request) = (&catalog.operations, internal_request(catalog));
     let input = BucketInput {
@@ -50,7 +50,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetBucketRetention>) -> Reply<
     let rules = lifecycle.as_ref().map_or(&[][..], |it| it.rules());
     let views = Vec::from_iter(rules.iter().filter_map(rule_view));
     Ok(RetentionView {
-        versioning: found.bucket.versioning == Versioning::Enabled,
+        versioning: bucket_context.bucket.versioning == Versioning::Enabled,
         object_lock: lock.map(lock_view),
         has_other_rules: views.len() < rules.len(),
         lifecycle: views,
@@ -60,7 +60,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetBucketRetention>) -> Reply<
 async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> Reply<DoneView> {
     call.audit_body();
     let (name, change) = (call.params.bucket.as_str(), call.body()?);
-    let (found, bucket) = (context(catalog, name).await?, parse_name(name)?);
+    let (bucket_context, bucket) = (context(catalog, name).await?, parse_name(name)?);
     for (is_needed, action) in [
         (change.versioning.is_some(), "s3:PutBucketVersioning"),
         (
@@ -70,13 +70,13 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
         (change.lifecycle.is_some(), "s3:PutLifecycleConfiguration"),
     ] {
         if is_needed {
-            authorize(catalog, call.caller()?, &found, action).await?;
+            authorize(catalog, call.caller()?, &bucket_context, action).await?;
         }
     }
     let lock = change.object_lock.map(lock_of).transpose()?;
     let lifecycle = change.lifecycle.as_deref().map(lifecycle_of).transpose()?;
     let (s3, request) = (&catalog.operations, internal_request(catalog));
-    let was_versioned = found.bucket.versioning != Versioning::Unversioned;
+    let was_versioned = bucket_context.bucket.versioning != Versioning::Unversioned;
     if let Some(is_on) = change.versioning.filter(|is_on| *is_on || was_versioned) {
         let status = match is_on {
             true => VersioningStatus::Enabled,

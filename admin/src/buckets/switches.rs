@@ -20,14 +20,14 @@ const SAFE_POINTS: &str = "safe_points";
 /// The request body of every switch.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Choice {
+struct SwitchBody {
     enabled: bool,
 }
 
 /// Turns `switch` on or off for the bucket in the request's path.
 pub(crate) async fn set(catalog: &Catalog, switch: &Switch, request: &Incoming) -> Reply<DoneView> {
     let bucket = request.bucket().expect("a switch's path names a bucket");
-    let Choice { enabled } = request.checked.json()?;
+    let SwitchBody { enabled } = request.checked.json()?;
     let metadata = &catalog.metadata;
     if switch.name == SAFE_POINTS {
         find_bucket(catalog, bucket).await?;

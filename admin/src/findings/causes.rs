@@ -152,9 +152,10 @@ impl Entry {
 
     /// Returns whether this finding is a plausible cause of `effect`.
     fn explains(&self, effect: &Self) -> bool {
-        let (own, other) = (&self.finding.subject, &effect.finding.subject);
-        let is_in_region =
-            own.region.is_none() || other.region.is_none() || own.region == other.region;
+        let (cause_subject, effect_subject) = (&self.finding.subject, &effect.finding.subject);
+        let is_in_region = cause_subject.region.is_none()
+            || effect_subject.region.is_none()
+            || cause_subject.region == effect_subject.region;
         let is_on_machine = is_subset(&effect.machines, &self.machines);
         match (self.kind, effect.kind) {
             (CauseKind::Other, _) | (_, CauseKind::Other) => false,
@@ -182,22 +183,23 @@ impl Entry {
             }
             (CauseKind::Region, kind) => {
                 let is_global = matches!(kind, CauseKind::Failover | CauseKind::Redundancy);
-                other.region == own.region && kind != CauseKind::DatabaseSetup
-                    || other.region.is_none() && is_global
+                effect_subject.region == cause_subject.region && kind != CauseKind::DatabaseSetup
+                    || effect_subject.region.is_none() && is_global
             }
             (CauseKind::Crashes, CauseKind::NodeOutage | CauseKind::UnreachableNodes) => {
                 is_on_machine
             }
             (CauseKind::Crashes | CauseKind::NodeOutage, CauseKind::BrokenLink) => {
-                is_on_machine || is_subset(&other.nodes, &self.machines)
+                is_on_machine || is_subset(&effect_subject.nodes, &self.machines)
             }
             (CauseKind::BrokenLink, CauseKind::BrokenLink) => {
-                is_subset(&other.nodes, &self.machines) || is_subset(&other.nodes, &own.nodes)
+                is_subset(&effect_subject.nodes, &self.machines)
+                    || is_subset(&effect_subject.nodes, &cause_subject.nodes)
             }
             (
                 CauseKind::BrokenLink,
                 CauseKind::UnreachableNodes | CauseKind::SlowStorage | CauseKind::DatabaseServer,
-            ) => is_on_machine || is_subset(&effect.machines, &own.nodes),
+            ) => is_on_machine || is_subset(&effect.machines, &cause_subject.nodes),
             (CauseKind::Crashes | CauseKind::BrokenLink, CauseKind::Process) => {
                 is_on_machine && effect.finding.code == Code::ProcessOffline
             }
@@ -213,7 +215,8 @@ impl Entry {
                 is_on_machine && codes.iter().all(is_dead)
             }
             (CauseKind::Requests, CauseKind::Background) => {
-                self.suspects(Suspect::Database) && effect.finding.cause.contains("the metadata")
+                self.has_failure_blamed_on(Suspect::Database)
+                    && effect.finding.cause.contains("the metadata")
             }
             (CauseKind::Process, CauseKind::NoProcess) => {
                 is_in_region && self.finding.code == Code::ProcessOffline
@@ -222,7 +225,7 @@ impl Entry {
                 if cause.concerns_drive()
                     && (kind.concerns_drive() || kind == CauseKind::SlowStorage) =>
             {
-                is_on_machine && is_subset(&other.folders, &own.folders)
+                is_on_machine && is_subset(&effect_subject.folders, &cause_subject.folders)
             }
             (
                 CauseKind::NodeOutage | CauseKind::UnreachableNodes | CauseKind::OfflineDrive,
@@ -235,7 +238,7 @@ impl Entry {
         }
     }
 
-    fn suspects(&self, part: Suspect) -> bool {
+    fn has_failure_blamed_on(&self, part: Suspect) -> bool {
         self.failures.iter().any(|it| Suspect::of(&it.1) == part)
     }
 
@@ -249,7 +252,7 @@ impl Entry {
             return code == Code::NoGateway || self.kind == CauseKind::Region;
         }
         let is_write = effect.finding.code == Code::WritesFailing;
-        let suspects = |part| effect.suspects(part);
+        let has_failure_blamed_on = |part| effect.has_failure_blamed_on(part);
         match self.kind {
             CauseKind::LostMetadata
             | CauseKind::DatabaseFault
@@ -257,21 +260,24 @@ impl Entry {
             | CauseKind::Region => true,
             CauseKind::DatabaseSymptom if is_critical => true,
             CauseKind::DatabaseRisk | CauseKind::DatabaseSymptom => {
-                code == Code::DatabaseLocked || suspects(Suspect::Database)
+                code == Code::DatabaseLocked || has_failure_blamed_on(Suspect::Database)
             }
             CauseKind::BrokenLink | CauseKind::Crashes | CauseKind::Process => {
                 let process = self.finding.subject.process.as_ref();
-                let is_own = effect.failures.iter().any(|it| Some(&it.0) == process);
+                let is_failing_process = effect.failures.iter().any(|it| Some(&it.0) == process);
                 // Require all failures to be on this machine, or one gateway's fault would explain
                 // a failure at all gateways.
-                is_own
+                is_failing_process
                     && (code == Code::KeyServiceFailing
                         || is_subset(&effect.machines, &self.machines))
             }
             CauseKind::NodeOutage | CauseKind::UnreachableNodes => {
-                is_subset(&effect.machines, &self.machines) || suspects(Suspect::Drives)
+                is_subset(&effect.machines, &self.machines)
+                    || has_failure_blamed_on(Suspect::Drives)
             }
-            CauseKind::OfflineDrive | CauseKind::SlowStorage => suspects(Suspect::Drives),
+            CauseKind::OfflineDrive | CauseKind::SlowStorage => {
+                has_failure_blamed_on(Suspect::Drives)
+            }
             CauseKind::Unwritable => is_critical && is_write,
             CauseKind::Redundancy => is_critical && !is_write,
             CauseKind::Requests => effect.machines == self.machines,

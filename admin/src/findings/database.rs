@@ -175,10 +175,11 @@ fn metadata_error(facts: &Facts) -> Option<Finding> {
         .as_ref()
         .map(|_| "PostgreSQL makes transactions read-only");
     if let Some(error) = facts.write_error.as_deref().or(read_only).or(stalled) {
-        let waits = Some(error) == stalled || error.starts_with("a commit has timed out");
+        let is_commit_waiting =
+            Some(error) == stalled || error.starts_with("a commit has timed out");
         let next_step = match read_only_advice {
             Some(advice) => advice,
-            None if waits => stalled_advice(facts),
+            None if is_commit_waiting => stalled_advice(facts),
             None => next_step.to_owned(),
         };
         let cause = format!("the metadata can't be written: {error}");
@@ -250,21 +251,22 @@ fn unhealthy_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
     let is_in_offline_region =
         regions.any(|it| server.region.as_deref() == Some(it.as_str()) && facts.is_offline(it));
     let name = &server.name;
-    let fewer = "The database has one server less to confirm commits or to take over.";
+    let one_server_less_risk =
+        "The database has one server less to confirm commits or to take over.";
     let finding = match (server.role, server.lag_bytes) {
         (DatabaseRole::Offline, _) if is_in_offline_region => return None,
         (DatabaseRole::Offline, _) => Finding::new(
             Warning,
             Code::DatabaseServerOffline,
             format!("database server {name} is offline: {}", server.reason),
-            fewer,
+            one_server_less_risk,
             format!("Start PostgreSQL on {name}, or restore the network to it."),
         ),
         (DatabaseRole::Disconnected, _) => Finding::new(
             Warning,
             Code::DatabaseStandbyBehind,
             format!("database standby {name} is not connected to the leader"),
-            fewer,
+            one_server_less_risk,
             failover::rebuild_advice(facts, name)
                 .unwrap_or_else(|| format!("Read PostgreSQL's log on {name}.")),
         ),

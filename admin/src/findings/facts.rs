@@ -290,7 +290,7 @@ impl MetadataFacts {
             drills,
             oldest_transaction,
             losses,
-            marks,
+            rollback_records,
             drives,
         ) = tokio::join!(
             metadata.processes(),
@@ -323,7 +323,7 @@ impl MetadataFacts {
             lost_versions: lost_versions?,
             underprotected: underprotected?,
             inconsistencies: inconsistencies?,
-            rolled_back: marks?
+            rolled_back: rollback_records?
                 .iter()
                 .flat_map(|it| it.behind())
                 .map(|(drive, _)| drive)
@@ -378,8 +378,8 @@ impl Facts {
     }
 
     pub(super) fn nodes_in(&self, region: &Region) -> Vec<&NodeStatus> {
-        let is_there = |node: &&NodeStatus| node.region.as_deref() == Some(region.as_str());
-        self.nodes.iter().filter(is_there).collect()
+        let is_in_region = |node: &&NodeStatus| node.region.as_deref() == Some(region.as_str());
+        self.nodes.iter().filter(is_in_region).collect()
     }
 
     /// Returns whether the region has drives and none of its storage nodes responds.
@@ -403,13 +403,13 @@ impl Facts {
 pub(crate) fn node_statuses(store: &RemoteStore, drives: &[Drive]) -> Vec<NodeStatus> {
     let views = store.nodes();
     let status = |name: String| {
-        let own: Vec<&Drive> = drives.iter().filter(|it| it.node == name).collect();
+        let node_drives: Vec<&Drive> = drives.iter().filter(|it| it.node == name).collect();
         // A gateway has no entry for an online node of another region, so a node without an entry
         // counts as online.
         let result = views.iter().find(|it| it.0.name == name).map(|it| &it.1);
         let view = result.and_then(|result| result.as_ref().ok());
         let reason = result.and_then(|result| result.as_ref().err());
-        let place = own.first().map(|it| (&it.region, &it.zone));
+        let place = node_drives.first().map(|it| (&it.region, &it.zone));
         let place = place.or(view.map(|it| (&it.region, &it.zone)));
         NodeStatus {
             region: place.map(|it| it.0.to_string()),
@@ -417,7 +417,7 @@ pub(crate) fn node_statuses(store: &RemoteStore, drives: &[Drive]) -> Vec<NodeSt
             online: reason.is_none(),
             reason: reason.cloned().unwrap_or_default(),
             version: view.map(|it| it.version.clone()),
-            drives: own.len() as u64,
+            drives: node_drives.len() as u64,
             name,
         }
     };

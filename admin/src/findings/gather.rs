@@ -29,7 +29,7 @@ impl Admin {
     /// Returns a closure that does the same as [`Self::drives_of_all_regions`], for a background
     /// task.
     pub(crate) fn drive_lister(&self) -> impl Fn() -> Vec<Drive> + Send + use<> {
-        let (nodes, own, region) = (
+        let (nodes, local_drives, region) = (
             self.nodes.clone(),
             Arc::clone(&self.drives),
             self.facts.region.clone(),
@@ -37,7 +37,7 @@ impl Admin {
         move || {
             let mut drives: Vec<Drive> = nodes.iter().flat_map(|it| it.store.drives()).collect();
             drives.retain(|drive| drive.region != region);
-            drives.extend(own.drives());
+            drives.extend(local_drives.drives());
             drives
         }
     }

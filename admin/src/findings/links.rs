@@ -52,13 +52,13 @@ impl LinkFacts {
                 metadata.open_differences(Pair::import(it.bucket)).await?,
             ));
         }
-        let of_volumes = minio_volume::volume_imports(&metadata, &imports).await?;
+        let volume_imports = minio_volume::volume_imports(&metadata, &imports).await?;
         Ok(Self {
             import_differences,
             minio_rerun_buckets: minio_volume::minio_rerun_buckets(&imports),
             release: engine.release_outlook(&imports).await?,
-            changed_volumes: minio_volume::changed_volumes(&of_volumes).await,
-            lost_sources: minio_volume::lost_sources(of_volumes).await,
+            changed_volumes: minio_volume::changed_volumes(&volume_imports).await,
+            lost_sources: minio_volume::lost_sources(volume_imports).await,
             routes: routes.into_iter().map(route_view).collect(),
             imports: imports.into_iter().map(import_view).collect(),
         })

@@ -71,9 +71,10 @@ impl Facts {
     /// be stopped separately.
     fn node_at(&self, host: &str) -> Option<&str> {
         let all = self.node_hosts.iter();
-        let mut there = all.filter(|(name, own)| *name == host || *own == host);
-        let (name, _) = there.next()?;
-        there.next().is_none().then_some(name.as_str())
+        let mut matching_nodes =
+            all.filter(|(name, node_host)| *name == host || *node_host == host);
+        let (name, _) = matching_nodes.next()?;
+        matching_nodes.next().is_none().then_some(name.as_str())
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn volume_imports(
         return Ok(Vec::new());
     }
     let (links, users) = tokio::try_join!(metadata.links(None), users_activity(metadata))?;
-    let of_volume = |import: &Import| {
+    let to_volume_import = |import: &Import| {
         let link = links
             .iter()
             .find(|it| Some(&it.name) == import.link.as_ref())?;
@@ -52,28 +52,32 @@ pub(super) async fn volume_imports(
             import: import.clone(),
         })
     };
-    Ok(imports.iter().filter_map(of_volume).collect())
+    Ok(imports.iter().filter_map(to_volume_import).collect())
 }
 
 /// Returns the addresses of the volumes that MinIO has changed since this store last copied from
 /// them.
 pub(super) async fn changed_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
-    let mut known = BTreeSet::new();
+    let mut recorded_fingerprints = BTreeSet::new();
     for it in imports {
-        for stamp in it.users_activity.iter().chain([&it.activity]) {
-            known.insert((it.address.clone(), stamp.clone()));
+        for fingerprint in it.users_activity.iter().chain([&it.activity]) {
+            recorded_fingerprints.insert((it.address.clone(), fingerprint.clone()));
         }
     }
-    if known.is_empty() {
+    if recorded_fingerprints.is_empty() {
         return BTreeSet::new();
     }
-    let is_used = |(address, stamp): &(String, String)| {
-        folders_of(address).is_ok_and(|it| Activity::of(&it).is_after(stamp))
+    let has_changed = |(address, fingerprint): &(String, String)| {
+        folders_of(address).is_ok_and(|it| Activity::of(&it).is_after(fingerprint))
     };
-    let used = tokio::task::spawn_blocking(move || {
-        known.into_iter().filter(is_used).map(|it| it.0).collect()
+    let changed = tokio::task::spawn_blocking(move || {
+        recorded_fingerprints
+            .into_iter()
+            .filter(has_changed)
+            .map(|it| it.0)
+            .collect()
     });
-    used.await.unwrap_or_default()
+    changed.await.unwrap_or_default()
 }
 
 /// Returns the buckets on whose volume MinIO has run again during their import.
@@ -160,13 +164,14 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         )
     }));
     findings.extend(links.lost_sources.iter().map(lost_source));
-    let open = links.import_differences.iter().filter(|it| it.1 > 0);
+    let with_conflicts = links.import_differences.iter().filter(|it| it.1 > 0);
     findings.extend(
-        open.filter(|it| links.minio_rerun_buckets.contains(&it.0))
+        with_conflicts
+            .filter(|it| links.minio_rerun_buckets.contains(&it.0))
             .map(conflicts),
     );
-    let unfit = imports.iter().filter(|it| it.missing_space_bytes > 0);
-    let largest = unfit.max_by_key(|it| it.missing_space_bytes);
+    let lacking_space = imports.iter().filter(|it| it.missing_space_bytes > 0);
+    let largest = lacking_space.max_by_key(|it| it.missing_space_bytes);
     findings.extend(largest.map(|it| no_space_finding(it, &links.release)));
     if findings.is_empty()
         && let Some(next_step) = facts.advice_on_minio_files()

@@ -29,7 +29,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let processes = facts.process_statuses();
     let online = |role: &'static str| {
         let processes = processes.iter();
-        processes.filter(move |it| it.online && it.roles.iter().any(|own| own == role))
+        processes.filter(move |it| it.online && it.roles.iter().any(|name| name == role))
     };
     let mut findings = Vec::new();
     if online("gateway").next().is_none() {
@@ -58,9 +58,14 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             findings.push(finding.about(Subject::region(region)));
         }
     }
-    let is_reported =
-        |it: &ProcessStatus| offline_regions.iter().any(|own| own.as_str() == it.region);
-    let dead = processes.iter().filter(|it| !it.online && !is_reported(it));
+    let is_in_offline_region = |it: &ProcessStatus| {
+        offline_regions
+            .iter()
+            .any(|name| name.as_str() == it.region)
+    };
+    let dead = processes
+        .iter()
+        .filter(|it| !it.online && !is_in_offline_region(it));
     findings.extend(dead.map(|it| offline(facts, it)));
     findings.extend(mixed_versions(facts, &processes));
     findings

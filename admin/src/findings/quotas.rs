@@ -20,7 +20,12 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
 }
 
 fn finding(level: &QuotaLevel) -> Finding {
-    let QuotaLevel { of, name, unit, .. } = level;
+    let QuotaLevel {
+        of: owner_kind,
+        name,
+        unit,
+        ..
+    } = level;
     let amount = match *unit {
         "bytes" => format!("{} of {}", bytes(level.used), bytes(level.limit)),
         _ => format!("{} of {} objects", level.used, level.limit),
@@ -29,15 +34,15 @@ fn finding(level: &QuotaLevel) -> Finding {
         true => "Uploads that don't fit are refused with QuotaExceeded.",
         false => "Uploads are refused with QuotaExceeded.",
     };
-    let (percent, word) = (level.percent(), shell_word(name));
-    let command = match of.as_str() {
-        "bucket" => format!("`holdfast admin bucket quota {word} --{unit} LIMIT`"),
-        _ => format!("`holdfast admin iam account quota {word} --{unit} LIMIT`"),
+    let (percent, quoted_name) = (level.percent(), shell_word(name));
+    let command = match owner_kind.as_str() {
+        "bucket" => format!("`holdfast admin bucket quota {quoted_name} --{unit} LIMIT`"),
+        _ => format!("`holdfast admin iam account quota {quoted_name} --{unit} LIMIT`"),
     };
     Finding::new(
         Warning,
         Code::QuotaLow,
-        format!("{of} {name} uses {percent} % of its quota: {amount}"),
+        format!("{owner_kind} {name} uses {percent} % of its quota: {amount}"),
         risk,
         format!(
             "Have its users free space, or raise the quota: {command}. If the quota has a second limit, give that \

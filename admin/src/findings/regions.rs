@@ -69,8 +69,9 @@ fn database_in_one_region(facts: &Facts) -> Option<Finding> {
     let region = servers.first()?.region.as_ref();
     // A managed database service has one address, so its standbys in other regions can't be seen.
     // Report this only as information, because the operator could never clear a warning.
-    let is_own = |site: &str| facts.regions().iter().any(|it| it.as_str() == site);
-    if let Some(site) = region.filter(|it| it.as_str() == MANAGED_REGION && !is_own(MANAGED_REGION))
+    let is_store_region = |site: &str| facts.regions().iter().any(|it| it.as_str() == site);
+    if let Some(site) =
+        region.filter(|it| it.as_str() == MANAGED_REGION && !is_store_region(MANAGED_REGION))
     {
         return Some(Finding::new(
             Info,
@@ -116,8 +117,8 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
     }
     let restore = "Start its storage nodes, or restore the network to them.";
     let down_ms = facts.declared_down_ms(region);
-    let is_here = *region == facts.region;
-    let mut risk = match is_here {
+    let is_local_region = *region == facts.region;
+    let mut risk = match is_local_region {
         true => {
             "Writes in this region fail. Objects without a copy in another region can't be read."
                 .to_owned()
@@ -135,7 +136,7 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
         risk.push_str(&format!(" Blocked: {reason}."));
     }
     let next_step = match down_ms {
-        _ if is_here => restore.to_owned(),
+        _ if is_local_region => restore.to_owned(),
         Some(_) => format!("{restore} Then run `holdfast admin region up {region}`."),
         None => format!(
             "{restore} `holdfast admin region plan {region}` counts the objects that only it has. \
@@ -150,7 +151,7 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
         ));
     }
     // An operator who declared the region down already knows of the outage.
-    let severity = if down_ms.is_some() && !is_here {
+    let severity = if down_ms.is_some() && !is_local_region {
         Warning
     } else {
         Critical
@@ -209,8 +210,8 @@ fn backlog(facts: &Facts, region: &Region) -> Option<Finding> {
         );
         Finding::new(Warning, Code::ReplicationBehind, cause, risk, next_step)
     } else {
-        let older: u64 = lags.iter().map(|lag| lag.older).sum();
-        if older == 0 {
+        let backfill_blobs: u64 = lags.iter().map(|lag| lag.older).sum();
+        if backfill_blobs == 0 {
             return None;
         }
         Finding::new(
@@ -219,7 +220,7 @@ fn backlog(facts: &Facts, region: &Region) -> Option<Finding> {
             format!(
                 "existing objects are being copied to region {region}: {}{} left",
                 about(&lags),
-                count(older, "blob")
+                count(backfill_blobs, "blob")
             ),
             risk,
             "Wait. `holdfast admin replication status` shows the progress.",

@@ -49,11 +49,11 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             findings.extend(offline_nodes(facts, region));
         }
     }
-    let unplaced = facts
+    let without_region = facts
         .nodes
         .iter()
         .filter(|it| !it.online && it.region.is_none());
-    findings.extend(unplaced.map(empty_node));
+    findings.extend(without_region.map(empty_node));
     findings.extend(drives(facts));
     findings.extend(facts.drive_conflicts.iter().map(|conflict| {
         Finding::new(
@@ -100,16 +100,19 @@ fn outage(
     code: Code,
 ) -> Finding {
     let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
-    let (all, first, place) = (
+    let (node_list, first, place) = (
         format_names(&names),
         &nodes[0],
         region_suffix(facts, region),
     );
     let is_zone = code == Code::ZoneOffline;
     let cause = match is_zone {
-        true => format!("zone {zone}{place} is offline ({all}): {}", first.reason),
+        true => format!(
+            "zone {zone}{place} is offline ({node_list}): {}",
+            first.reason
+        ),
         false => format!(
-            "node {all} in zone {zone}{place} is offline: {}",
+            "node {node_list} in zone {zone}{place} is offline: {}",
             first.reason
         ),
     };
@@ -122,15 +125,15 @@ fn outage(
     let is_cut_off = names.iter().all(|it| is_running_but_unreachable(facts, it));
     let next_step = match names.len() {
         _ if is_cut_off => format!(
-            "Holdfast still runs on {all}, so don't drain or replace it. Check the network to {all}, the firewall and the \
+            "Holdfast still runs on {node_list}, so don't drain or replace it. Check the network to {node_list}, the firewall and the \
              peer credentials there, and that it listens on the address that `holdfast admin node list` shows."
         ),
         1 => format!(
-            "Start {all}, or restore the network to it. If it is gone for good, add a replacement with \
+            "Start {node_list}, or restore the network to it. If it is gone for good, add a replacement with \
              `holdfast admin node add NAME --address HOST:PORT`, then run {drain} to rebuild its data now."
         ),
         _ => format!(
-            "Start {all}, or restore the network to them. If they are gone for good, add replacements \
+            "Start {node_list}, or restore the network to them. If they are gone for good, add replacements \
              with `holdfast admin node add NAME --address HOST:PORT`, then run {drain} (and the same for the others) to \
              rebuild their data now."
         ),
@@ -221,27 +224,27 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
         ),
         false => Default::default(),
     };
-    let (named, others) = match drives.len() {
+    let (sentence_start, other_drives_advice) = match drives.len() {
         1 => (format!("drive {}{host} is", first.path), ""),
         _ => (
             format!("drives {}{host} are", format_names(&folders)),
             " Do the same for the other drives.",
         ),
     };
-    let state = format!("{named} {}: {}", first.state, first.reason);
+    let state = format!("{sentence_start} {}: {}", first.state, first.reason);
     let path_rule = match facts.is_cluster {
         true => " PATH must be among the drives in the node's configuration.",
         false => "",
     };
     let replace = format!(
         "mount an empty one, give it to the user that runs Holdfast, and run \
-         `holdfast admin drive replace {} PATH{node_option}`.{path_rule}{others}",
+         `holdfast admin drive replace {} PATH{node_option}`.{path_rule}{other_drives_advice}",
         first.id
     );
-    let add = format!(
+    let add_drive_advice = format!(
         "Add a drive with `holdfast admin drive add PATH{node_option}`, or free space.{path_rule}"
     );
-    let add_inodes = format!(
+    let add_inodes_advice = format!(
         "Delete files or grow the file system to get more inodes, or add a drive with \
          `holdfast admin drive add PATH{node_option}`.{path_rule}"
     );
@@ -260,7 +263,7 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
         let risk = format!("{}{repair}", readability(facts, &first.region));
         Finding::new(Warning, Code::DriveOffline, &state, risk, next_step)
     };
-    let no_writes = "Stored data can be read, but no new data is written there.";
+    let no_writes_risk = "Stored data can be read, but no new data is written there.";
     let finding = match problem {
         DriveProblem::Missing => offline("Mount the disk again."),
         DriveProblem::Faulty if first.reason.starts_with("foreign") => offline(
@@ -273,12 +276,18 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
             let next_step = format!(
                 "Check the kernel's log. If the disk is healthy, restart its process. If not, {replace}"
             );
-            Finding::new(Warning, Code::DriveReadOnly, &state, no_writes, next_step)
+            Finding::new(
+                Warning,
+                Code::DriveReadOnly,
+                &state,
+                no_writes_risk,
+                next_step,
+            )
         }
         DriveProblem::Damaged => Finding::new(
             Warning,
             Code::DriveDamaged,
-            format!("{named} {}", first.reason),
+            format!("{sentence_start} {}", first.reason),
             "More of its data may be lost. New data goes to other drives where that costs no protection.",
             format!(
                 "Run `holdfast admin worker run scrub` and `holdfast admin worker run inventory` to find \
@@ -286,31 +295,41 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
                  after the repair. If not, {replace}"
             ),
         ),
-        DriveProblem::Full => Finding::new(Warning, Code::SpaceLow, &state, no_writes, add),
-        DriveProblem::NoInodes => {
-            Finding::new(Warning, Code::SpaceLow, &state, no_writes, add_inodes)
-        }
+        DriveProblem::Full => Finding::new(
+            Warning,
+            Code::SpaceLow,
+            &state,
+            no_writes_risk,
+            add_drive_advice,
+        ),
+        DriveProblem::NoInodes => Finding::new(
+            Warning,
+            Code::SpaceLow,
+            &state,
+            no_writes_risk,
+            add_inodes_advice,
+        ),
         DriveProblem::LowInodes => Finding::new(
             Warning,
             Code::InodesLow,
-            format!("{named} {}", first.reason),
+            format!("{sentence_start} {}", first.reason),
             "A drive without inodes accepts no writes, however many bytes are free.",
-            add_inodes,
+            add_inodes_advice,
         ),
         DriveProblem::NearlyFull => {
             let (free, capacity) = (bytes(first.free_bytes), bytes(first.capacity_bytes));
-            let cause = format!("{named} nearly full: {free} of {capacity} free");
+            let cause = format!("{sentence_start} nearly full: {free} of {capacity} free");
             let risk = "A full drive accepts no writes. Writes fail when too few drives are left.";
-            Finding::new(Warning, Code::SpaceLow, cause, risk, add)
+            Finding::new(Warning, Code::SpaceLow, cause, risk, add_drive_advice)
         }
         DriveProblem::Draining => Finding::new(
             Info,
             Code::DriveDraining,
-            format!("{named} draining"),
-            no_writes,
+            format!("{sentence_start} draining"),
+            no_writes_risk,
             format!(
                 "When `holdfast admin drive list` shows the drive as empty, run `holdfast admin drive \
-                 remove {}`.{others}",
+                 remove {}`.{other_drives_advice}",
                 first.id
             ),
         ),
@@ -337,11 +356,11 @@ fn is_draining(facts: &Facts, drive: &Drive) -> bool {
 /// Returns a sentence, with a leading space, on when repair starts. It is empty if this process
 /// does not know.
 fn repair_start_note(facts: &Facts, drives: &[&Drive], is_zone: bool) -> String {
-    let is_here = drives.iter().all(|drive| drive.region == facts.region);
+    let is_local_region = drives.iter().all(|drive| drive.region == facts.region);
     let Some(background) = facts
         .background
         .as_ref()
-        .filter(|_| is_here && !facts.is_journal_stopped())
+        .filter(|_| is_local_region && !facts.is_journal_stopped())
     else {
         return String::new();
     };

@@ -132,7 +132,7 @@ impl GatewayFront {
             }
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
         }
-        let own = match (head.uri.path(), unsigned_access) {
+        let local_response = match (head.uri.path(), unsigned_access) {
             (GetHealth::PATH, UnsignedAccess::Full) if head.uri.query() == Some(REPORT_QUERY) => {
                 let (id, service) = (self.id, self.facts.requests.public_report());
                 mark_routine(json(StatusCode::OK, &PeerReport { id, service }))
@@ -175,7 +175,7 @@ impl GatewayFront {
                 return Ok(response);
             }
         };
-        Ok(own.map(Body::new))
+        Ok(local_response.map(Body::new))
     }
 
     fn audit(&self) -> &AuditLog {
@@ -200,10 +200,14 @@ impl GatewayFront {
     /// metadata accepts writes.
     async fn readiness_and_layout(&self, commits: Result<(), String>) -> (Readiness, Layout) {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
-        let elsewhere = self.drives.drives_in_other_regions();
+        let remote_drives = self.drives.drives_in_other_regions();
         let writability = self
             .policies
-            .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
+            .writability(
+                &self.metadata,
+                layout,
+                &[&drives[..], &remote_drives].concat(),
+            )
             .await;
         // A gateway that is cut off from the database's leader may still serve reads from a
         // standby. It then reports that it can read, so that it stays in its load balancer.
@@ -222,7 +226,7 @@ impl GatewayFront {
             None,
             writability,
             &drives,
-            &elsewhere,
+            &remote_drives,
         );
         let readiness = with_hold(readiness, self.metadata.hold());
         (with_audit(readiness, self.audit().failure()), layout)
@@ -244,29 +248,33 @@ impl GatewayFront {
         head: Parts,
         body: Bytes,
     ) -> Result<Response<Body>, AdminError> {
-        let own = (&self.facts.region, &self.facts.first_region);
+        let regions = (&self.facts.region, &self.facts.first_region);
         let route = Route::find(&head.method, head.uri.path());
         let choice = route.map_or(WorkerChoice::Any, |route| route.options.worker);
-        let preferred = match lease_of(choice, own) {
+        let preferred = match lease_of(choice, regions) {
             Some(lease) => lease_holder(&self.metadata, &lease).await?,
             None => None,
         };
         let workers = workers(
             self.metadata.processes().await?,
-            own,
+            regions,
             preferred.as_deref(),
             signed_ms(&head),
         );
         let is_for_all = choice == WorkerChoice::All;
         let is_verification = choice == WorkerChoice::Verifier;
-        let (mut unreached, mut first_response, mut may_have_missed_verifier) =
+        let (mut connection_errors, mut first_response, mut may_have_missed_verifier) =
             (String::new(), None, false);
-        for seen in workers {
-            if first_response.is_some() && seen.seen_ms_ago > HEARTBEAT_TIMEOUT_MS {
+        for heartbeat in workers {
+            if first_response.is_some() && heartbeat.seen_ms_ago > HEARTBEAT_TIMEOUT_MS {
                 break;
             }
-            let (address, name) = (seen.process.peer_url(), seen.process.name);
-            let result = match self.worker.as_ref().filter(|it| it.id == seen.process.id) {
+            let (address, name) = (heartbeat.process.peer_url(), heartbeat.process.name);
+            let result = match self
+                .worker
+                .as_ref()
+                .filter(|it| it.id == heartbeat.process.id)
+            {
                 Some(local) => {
                     let request = Request::from_parts(head.clone(), Full::new(body.clone()));
                     Ok(local.api.handle(request).await)
@@ -288,8 +296,8 @@ impl GatewayFront {
                 Ok(response) => return Ok(response),
                 Err(ForwardError::NotSent(cause)) => {
                     may_have_missed_verifier |=
-                        is_verification && seen.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS;
-                    unreached.push_str(&format!("; {name} at {address}: {cause}"));
+                        is_verification && heartbeat.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS;
+                    connection_errors.push_str(&format!("; {name} at {address}: {cause}"));
                 }
                 Err(ForwardError::Sent(cause)) => {
                     return Err(AdminError::new(
@@ -306,10 +314,10 @@ impl GatewayFront {
         if let Some(response) = first_response.filter(|_| !may_have_missed_verifier) {
             return Ok(response);
         }
-        let cause = if unreached.is_empty() {
+        let cause = if connection_errors.is_empty() {
             "; no worker is registered, so start one".to_owned()
         } else {
-            unreached
+            connection_errors
         };
         let problem = match may_have_missed_verifier {
             true => "a worker that may have begun a verification can't be reached",
@@ -320,8 +328,8 @@ impl GatewayFront {
 }
 
 /// Returns the name of the lease whose holder must handle the request, if there is one.
-fn lease_of(choice: WorkerChoice, (own, first): (&Region, &Region)) -> Option<String> {
-    let region = Some(own).filter(|own| *own != first);
+fn lease_of(choice: WorkerChoice, (own_region, first): (&Region, &Region)) -> Option<String> {
+    let region = Some(own_region).filter(|own_region| *own_region != first);
     match choice {
         WorkerChoice::Notifier => Some(Notifier::NAME.to_owned()),
         WorkerChoice::Repairer => Some(Leases::regional_name(MOVE_LEASE, region)),
@@ -345,13 +353,20 @@ fn workers(
 ) -> Vec<ProcessHeartbeat> {
     processes.retain(|it| it.process.role == ProcessRole::Worker);
     processes.sort_by_key(|it| {
-        let silent_ms = (it.seen_ms_ago > HEARTBEAT_TIMEOUT_MS).then_some(it.seen_ms_ago);
-        let is_far = it.process.region.as_ref().unwrap_or(first) != own;
-        let is_other = preferred != Some(it.process.name.as_str());
+        let stale_heartbeat_age_ms =
+            (it.seen_ms_ago > HEARTBEAT_TIMEOUT_MS).then_some(it.seen_ms_ago);
+        let is_in_other_region = it.process.region.as_ref().unwrap_or(first) != own;
+        let is_not_preferred = preferred != Some(it.process.name.as_str());
         let times = clock_ms(it).zip(signed_ms);
         let would_refuse =
             times.is_some_and(|(own, signed)| own.abs_diff(signed) > MAX_SIGNATURE_SKEW_MS);
-        (silent_ms, is_other, is_far, would_refuse, it.process.id)
+        (
+            stale_heartbeat_age_ms,
+            is_not_preferred,
+            is_in_other_region,
+            would_refuse,
+            it.process.id,
+        )
     });
     processes
 }
@@ -406,8 +421,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_worker_is_asked_while_it_lives() {
-        let seen = |id: u128, role, seen_ms_ago| ProcessHeartbeat {
+    fn workers_are_tried_in_a_stable_order_while_live() {
+        let heartbeat = |id: u128, role, seen_ms_ago| ProcessHeartbeat {
             process: ClusterProcess {
                 id: Uuid::from_u128(id),
                 role,
@@ -428,12 +443,12 @@ mod tests {
             },
             seen_ms_ago,
         };
-        let asked_first = |preferred, ages: [u64; 4], is_west: bool| {
+        let order_preferring = |preferred, ages: [u64; 4], is_west: bool| {
             let all = (1..).zip(ages);
             let mut all: Vec<_> = all
-                .map(|(id, age)| seen(id, ProcessRole::Worker, age))
+                .map(|(id, age)| heartbeat(id, ProcessRole::Worker, age))
                 .collect();
-            all.push(seen(0, ProcessRole::Gateway, 0));
+            all.push(heartbeat(0, ProcessRole::Gateway, 0));
             let first = Region::parse("east").unwrap();
             let own = if is_west {
                 Region::parse("west").unwrap()
@@ -443,14 +458,14 @@ mod tests {
             let ids = workers(all, (&own, &first), preferred, None).into_iter();
             ids.map(|it| it.process.id.as_u128()).collect::<Vec<_>>()
         };
-        assert_eq!(asked_first(Some("w3"), [0; 4], false), [3, 1, 2, 4]);
+        assert_eq!(order_preferring(Some("w3"), [0; 4], false), [3, 1, 2, 4]);
         assert_eq!(
-            asked_first(Some("w1"), [50_000, 0, 0, 0], false),
+            order_preferring(Some("w1"), [50_000, 0, 0, 0], false),
             [2, 4, 3, 1]
         );
-        let asked = |ages, is_west| asked_first(None, ages, is_west);
-        assert_eq!(asked([4000, 100, 3000, 20], false), [1, 2, 4, 3]);
-        assert_eq!(asked([4000, 100, 3000, 20], true), [3, 1, 2, 4]);
-        assert_eq!(asked([100_000, 4999, 50_000, 0], false), [2, 4, 3, 1]);
+        let order = |ages, is_west| order_preferring(None, ages, is_west);
+        assert_eq!(order([4000, 100, 3000, 20], false), [1, 2, 4, 3]);
+        assert_eq!(order([4000, 100, 3000, 20], true), [3, 1, 2, 4]);
+        assert_eq!(order([100_000, 4999, 50_000, 0], false), [2, 4, 3, 1]);
     }
 }

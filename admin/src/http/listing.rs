@@ -81,7 +81,7 @@ impl Caller {
             Principal::Signed(Arc::clone(&self.identity)),
             arn::bucket(name),
         );
-        let conditions = AnyPrefix(self, bucket);
+        let conditions = UnknownPrefixConditions(self, bucket);
         inspect(&evaluate(&Query {
             principal: &principal,
             action,
@@ -137,9 +137,9 @@ impl KeyFilter<'_> {
     }
 }
 
-struct AnyPrefix<'a>(&'a Caller, Option<&'a BucketContext>);
+struct UnknownPrefixConditions<'a>(&'a Caller, Option<&'a BucketContext>);
 
-impl Conditions for AnyPrefix<'_> {
+impl Conditions for UnknownPrefixConditions<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
         match key {
             "s3:prefix" | "s3:delimiter" => Lookup::Unknown,

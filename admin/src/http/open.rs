@@ -56,10 +56,10 @@ impl MetricsReaders {
             return UnsignedAccess::Signed;
         }
         let peer = origin.and_then(Origin::client);
-        let is_here = peer.is_some_and(|peer| peer.is_loopback());
+        let is_loopback = peer.is_some_and(|peer| peer.is_loopback());
         match head.uri.path() {
             GetHealth::PATH => UnsignedAccess::Full,
-            GetReadiness::PATH if is_here => UnsignedAccess::Full,
+            GetReadiness::PATH if is_loopback => UnsignedAccess::Full,
             GetReadiness::PATH
                 if has_parameter(head, "findings") && self.is_listed_network(peer) =>
             {
@@ -68,7 +68,7 @@ impl MetricsReaders {
             GetReadiness::PATH if !head.headers.contains_key(AUTHORIZATION) => {
                 UnsignedAccess::Summary
             }
-            GetMetrics::PATH if is_here || self.may_read_metrics(peer, head).await => {
+            GetMetrics::PATH if is_loopback || self.may_read_metrics(peer, head).await => {
                 UnsignedAccess::Full
             }
             _ => UnsignedAccess::Signed,
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_the_first_line_however_it_was_saved() {
+    fn token_is_the_trimmed_first_line() {
         for content in ["t0k", "t0k\n", " t0k \r\nnot this\n", "\u{FEFF}t0k\r\n"] {
             assert_eq!(
                 token(content.as_bytes()).unwrap().as_deref(),

@@ -96,10 +96,10 @@ pub(crate) async fn add_forwarded_header(
 /// replaced since the process started.
 async fn signing_key(
     metadata: &Metadata,
-    own: &str,
+    configured_key: &str,
 ) -> Result<Option<(String, String)>, MetadataError> {
-    if let Some(secret) = root_secret(metadata, own).await? {
-        return Ok(Some((own.to_owned(), secret)));
+    if let Some(secret) = root_secret(metadata, configured_key).await? {
+        return Ok(Some((configured_key.to_owned(), secret)));
     }
     for key in metadata.keys().await? {
         if key.is_unlimited_root()

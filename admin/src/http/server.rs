@@ -117,10 +117,10 @@ impl Api {
             .unsigned_access(&head, origin)
             .await;
         let (caller, body) = if unsigned_access == UnsignedAccess::Signed {
-            let unknown = origin.and_then(Origin::unknown_client);
+            let untrusted_proxy = origin.and_then(Origin::unknown_client);
             let authenticated = authenticate(&catalog.verifier, &head).await;
             let (identity, payload) = authenticated.map_err(|mut error| {
-                if let Some(note) = unknown.filter(|_| crate::http::open::is_probe(&head)) {
+                if let Some(note) = untrusted_proxy.filter(|_| crate::http::open::is_probe(&head)) {
                     error.message = format!("{}. {note}", error.message.trim_end_matches('.'));
                 }
                 error

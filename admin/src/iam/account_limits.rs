@@ -58,10 +58,10 @@ pub(crate) async fn find(catalog: &Catalog, account: &str) -> Reply<AccountRecor
 }
 
 async fn view(catalog: &Catalog, account: AccountRecord) -> Reply<AccountLimitsView> {
-    let (of, id) = (RateLimited::Account, account.id.to_string());
+    let (limit_kind, id) = (RateLimited::Account, account.id.to_string());
     let AccountUsage { quota, used } = catalog.metadata.account_usage(account.id).await?;
-    let limit = catalog.metadata.rate_limit(of, &id).await?;
-    let rate_refused = catalog.rate_refused(of, &id);
+    let limit = catalog.metadata.rate_limit(limit_kind, &id).await?;
+    let rate_refused = catalog.rate_refused(limit_kind, &id);
     Ok(AccountLimitsView {
         name: account.name,
         id,

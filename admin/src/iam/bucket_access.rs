@@ -51,7 +51,7 @@ async fn change(
         authorize(catalog, caller, &bucket, "s3:PutBucketPolicy").await?;
         let old = stored_policy(&bucket)?;
         let new = edited_policy(&bucket, &old, &request)?;
-        let block = block_after(&bucket, &old, &new, &request)?;
+        let block = public_access_block_after(&bucket, &old, &new, &request)?;
         let mut result = view(&bucket, &new, block);
         if let Some(text) = request.policy.as_deref().filter(|it| !it.is_empty()) {
             result.warnings = check(catalog, caller, &bucket, text).await?;
@@ -160,7 +160,7 @@ fn edited_policy(
 
 /// Returns the public access block after the change. Publishing lifts the block on public policies.
 /// Unpublishing the last prefix restores it, unless another statement is public.
-fn block_after(
+fn public_access_block_after(
     bucket: &BucketContext,
     old: &Parts,
     new: &Parts,
@@ -173,16 +173,16 @@ fn block_after(
         ..block
     };
     if request.publish.is_empty() {
-        let was_last = !old.prefixes.is_empty() && new.prefixes.is_empty();
-        return Ok(if was_last && !new.is_rest_public() {
+        let removes_last_prefix = !old.prefixes.is_empty() && new.prefixes.is_empty();
+        return Ok(if removes_last_prefix && !new.is_rest_public() {
             with_policy_block(true)
         } else {
             block
         });
     }
-    let is_held_back =
+    let is_rest_blocked =
         block.restrict_public_buckets || (block.block_public_policy && new.rest != old.rest);
-    if is_held_back && new.is_rest_public() {
+    if is_rest_blocked && new.is_rest_public() {
         return Err(AdminError::invalid(format!(
             "the policy of bucket {} has other public statements, which publishing would put into effect; remove \
              them, or lift the public access block yourself",
@@ -289,9 +289,9 @@ pub(crate) async fn acting_identity(
 }
 
 /// The condition keys of a caller's request on a bucket.
-struct OnBucket<'a>(&'a Caller, &'a BucketContext);
+struct BucketConditions<'a>(&'a Caller, &'a BucketContext);
 
-impl Conditions for OnBucket<'_> {
+impl Conditions for BucketConditions<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
         Lookup::bucket_tag(&self.1.tags, key).unwrap_or_else(|| self.0.get(key))
     }
@@ -312,7 +312,7 @@ pub(crate) async fn authorize(
     }
     let identity = acting_identity(catalog, caller, bucket).await?;
     let (principal, resource) = (Principal::Signed(identity), arn::bucket(name));
-    let conditions = OnBucket(caller, bucket);
+    let conditions = BucketConditions(caller, bucket);
     let query = Query {
         principal: &principal,
         action,

@@ -103,9 +103,9 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
     let (kind, name) = text
         .split_once(':')
         .map_or((None, text), |(kind, name)| (Some(kind), name));
-    let may_be = |wanted: &str| kind.is_none_or(|kind| kind == wanted);
+    let kind_allows = |wanted: &str| kind.is_none_or(|kind| kind == wanted);
     let mut found = None;
-    if may_be("user")
+    if kind_allows("user")
         && let Some(user) = optional(session.get_user(name).await)?
     {
         found = catalog
@@ -114,16 +114,16 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
             .await?
             .map(Arc::new);
     }
-    if found.is_none() && may_be("key") {
+    if found.is_none() && kind_allows("key") {
         found = key_identity(catalog, session, name).await?;
     }
     if found.is_none()
-        && may_be("account")
+        && kind_allows("account")
         && let Some(it) = optional(session.get_account(name).await)?
     {
         found = Some(Arc::new(Identity::root(it.account(), "")));
     }
-    if found.is_none() && may_be("role") {
+    if found.is_none() && kind_allows("role") {
         found = match session.role_identity(name).await {
             // The name had no `role:` prefix, so it may just be mistyped. A caller who may not read
             // roles should then get "not found" instead of "access denied".

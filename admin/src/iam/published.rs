@@ -164,7 +164,7 @@ mod tests {
         "Resource": "arn:aws:s3:::films/*"}}"#;
 
     #[test]
-    fn any_prefix_is_read_back_as_it_was_given() {
+    fn prefixes_with_special_characters_round_trip() {
         let prefixes = [
             "",
             "a/",

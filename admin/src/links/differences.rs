@@ -68,12 +68,12 @@ async fn page<'a>(
     after: Option<&str>,
     limit: usize,
 ) -> Reply<(Vec<Entry<'a>>, Option<String>)> {
-    let (first, subject) = cursor::<(String, Subject)>(after)?.unzip();
+    let (cursor_position, subject) = cursor::<(String, Subject)>(after)?.unzip();
     let mut found = Vec::new();
     for side in sides {
         let position = Some(side.position());
-        if position >= first && found.len() <= limit {
-            let after = subject.as_ref().filter(|_| position == first);
+        if position >= cursor_position && found.len() <= limit {
+            let after = subject.as_ref().filter(|_| position == cursor_position);
             let records = catalog
                 .metadata
                 .differences(side.pair, after, limit + 1 - found.len())

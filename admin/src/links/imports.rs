@@ -137,7 +137,7 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
         )
         .await?;
     // An import worker in another process finds the change at its next poll.
-    let _is_local = admin.maintenance_control.workers.wake(IMPORT);
+    let _woke_local_worker = admin.maintenance_control.workers.wake(IMPORT);
     tracing::info!(bucket = name, link = new.link, "started an import");
     Ok(StartedView { notes })
 }
@@ -217,7 +217,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             begun => {
                 begun?;
                 // An import worker in another process finds the change at its next poll.
-                let _is_local = admin.maintenance_control.workers.wake(IMPORT);
+                let _woke_local_worker = admin.maintenance_control.workers.wake(IMPORT);
                 return Ok(import_view(import));
             }
         }

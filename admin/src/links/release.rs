@@ -32,13 +32,13 @@ async fn release_volume(admin: &Admin, call: &Call<api::ReleaseVolume>) -> Reply
                 "`retire` concerns the whole volume after its release: give it alone",
             ));
         }
-        let end = admin.links.retire_volume(link).await?;
-        let renamed = end.renamed.iter().map(|it| it.display().to_string());
+        let retirement = admin.links.retire_volume(link).await?;
+        let renamed = retirement.renamed.iter().map(|it| it.display().to_string());
         return Ok(VolumeView {
             renamed: renamed.collect(),
-            buckets_in_use: end.buckets_in_use,
-            kept_buckets: end.kept_buckets,
-            left_out: end.left_out,
+            buckets_in_use: retirement.buckets_in_use,
+            kept_buckets: retirement.kept_buckets,
+            left_out: retirement.left_out,
             ..VolumeView::default()
         });
     }
@@ -128,7 +128,7 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
             begun => begun?,
         }
         // An import worker in another process finds the change at its next poll.
-        let _runs_here = admin.maintenance_control.workers.wake(IMPORT);
+        let _woke_local_worker = admin.maintenance_control.workers.wake(IMPORT);
     }
     Ok(view)
 }

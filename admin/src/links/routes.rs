@@ -22,14 +22,14 @@ const LISTED_FAILURES: usize = 50;
 handlers!(Catalog: status, retry, compare, conflicts);
 
 async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<RoutesView> {
-    let only = match &call.params.bucket {
+    let bucket_filter = match &call.params.bucket {
         Some(name) => Some(find_bucket(catalog, name).await?.id),
         None => None,
     };
     let paused = workers::pause_notice(&catalog.metadata, LINKS).await?;
     let mut filter = call.caller()?.key_filter(&catalog.metadata);
     let mut routes = Vec::new();
-    for status in catalog.metadata.route_statuses(only).await? {
+    for status in catalog.metadata.route_statuses(bucket_filter).await? {
         let import = Pair::import(status.route.pair().bucket);
         let destination = status.route.plan.destination.clone();
         let (id, mut view) = (status.route.id, route_view(status));

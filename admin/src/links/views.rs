@@ -11,7 +11,7 @@ use holdfast_types::Region;
 
 pub(crate) fn import_view(import: Import) -> ImportView {
     let (job, tally) = (&import.job, import.job.pass.tally.clone());
-    let is_moving = job.phase.is_running() && job.pass.error.is_none();
+    let is_progressing = job.phase.is_running() && job.pass.error.is_none();
     // The totals come from the previous pass, and the source may have grown since.
     let total = |known: u64, done| {
         if job.phase == ImportPhase::Counting {
@@ -32,7 +32,7 @@ pub(crate) fn import_view(import: Import) -> ImportView {
         versions_total: total(job.total_versions, tally.versions),
         bytes_done: tally.bytes,
         bytes_total: total(job.total_bytes, tally.bytes),
-        left_seconds: job.pass.left_seconds.filter(|_| is_moving),
+        left_seconds: job.pass.left_seconds.filter(|_| is_progressing),
         deleted_at_source: tally.deleted_at_source,
         removed: tally.removed,
         set_aside: tally.set_aside,
@@ -52,9 +52,9 @@ pub(crate) fn import_view(import: Import) -> ImportView {
 pub(crate) fn missing_worker(
     import: &ImportView,
     processes: &[ProcessHeartbeat],
-    (own, first): (&Region, &Region),
+    (own_region, first_region): (&Region, &Region),
 ) -> Option<String> {
-    let mut regions = workers::regions_with_workers(processes, first).chain([own]);
+    let mut regions = workers::regions_with_workers(processes, first_region).chain([own_region]);
     let step = match import.phase {
         ImportPhase::Verifying => "verify",
         ImportPhase::Finishing | ImportPhase::Locking => "finish",

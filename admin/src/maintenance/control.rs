@@ -78,12 +78,12 @@ pub async fn load_worker_settings(
 fn worker_view(worker: WorkerStatus) -> WorkerView {
     let eta_seconds = worker.eta.map(|eta| eta.as_secs());
     // If another process holds the lease, this process's last result may be out of date.
-    let is_elsewhere = worker.lease.as_ref().is_some_and(|lease| !lease.is_ours);
+    let is_leased_elsewhere = worker.lease.as_ref().is_some_and(|lease| !lease.is_ours);
     WorkerView {
         name: worker.name.to_owned(),
         subject: worker.subject,
         state: worker.state.as_str().to_owned(),
-        doing: match is_elsewhere {
+        doing: match is_leased_elsewhere {
             true => "another worker runs it".to_owned(),
             false => worker.doing,
         },
@@ -151,11 +151,11 @@ impl Maintenance {
             WorkerCommand::Resume => (None, Some(false)),
         };
         let _save = self.workers.begin_save();
-        let given = self.workers.order(worker, |orders| {
+        let updated = self.workers.order(worker, |orders| {
             orders.pace = pace.unwrap_or(orders.pace);
             orders.paused = paused.unwrap_or(orders.paused);
         });
-        given.ok_or_else(unknown)?;
+        updated.ok_or_else(unknown)?;
         let orders = WorkerSettingsChange {
             name: worker.to_owned(),
             pace_percent: pace.map(Option::unwrap_or_default),
@@ -222,25 +222,25 @@ impl Maintenance {
     /// metadata, because the drain worker learns of a drain a little later and may run in another
     /// process.
     pub(crate) async fn draining(&self) -> BTreeMap<DriveId, DrainView> {
-        let mut known = self.local_drain_progress();
+        let mut progress = self.local_drain_progress();
         let Ok(records) = self.metadata.drive_records().await else {
-            return known;
+            return progress;
         };
-        if known.is_empty() {
+        if progress.is_empty() {
             let reported = saved_drain_progress(&self.metadata)
                 .await
                 .unwrap_or_default();
             let reported = reported.into_iter();
-            known = reported
+            progress = reported
                 .map(|(drive, drain_state)| (drive, drain_view(drain_state, None)))
                 .collect();
         }
-        let wanted = records.iter().filter(|it| it.duty == DriveDuty::Draining);
+        let draining_records = records.iter().filter(|it| it.duty == DriveDuty::Draining);
         let view = |record: &DriveRecord| {
-            let known = known.remove(&record.id);
-            (record.id, known.unwrap_or_else(DrainView::uncounted))
+            let progress = progress.remove(&record.id);
+            (record.id, progress.unwrap_or_else(DrainView::uncounted))
         };
-        wanted.map(view).collect()
+        draining_records.map(view).collect()
     }
 
     /// Returns the drain progress that this process's own worker knows.

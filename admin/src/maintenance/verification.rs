@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_worker_that_has_begun_none_knows_of_none() {
+    async fn only_the_state_never_means_no_verification_has_run() {
         let response = |state: &str| {
             let view = format!(
                 r#"{{"state": "{state}", "depth": "deep", "phase": "", "done": 0, "total": 0, "is_total_estimated": false,

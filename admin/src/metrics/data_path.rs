@@ -72,12 +72,16 @@ const TRAFFIC: [Row<u64>; 1] = [counter(
 
 pub(super) fn export(blobs: &Blobs, page: &mut Page) {
     page.export(&ACTIVITY, blobs.counters());
-    let traffic = blobs.traffic().into_iter().flat_map(|between| {
-        let own = between.own_zone.unwrap_or_default();
-        let zones = [label("zone", own), label("node_zone", between.node_zone)].join(",");
+    let traffic = blobs.traffic().into_iter().flat_map(|zone_pair| {
+        let process_zone = zone_pair.own_zone.unwrap_or_default();
+        let zones = [
+            label("zone", process_zone),
+            label("node_zone", zone_pair.node_zone),
+        ]
+        .join(",");
         [
-            ("read", between.read_bytes),
-            ("write", between.written_bytes),
+            ("read", zone_pair.read_bytes),
+            ("write", zone_pair.written_bytes),
         ]
         .map(|(direction, bytes)| (format!("{zones},{}", label("direction", direction)), bytes))
     });

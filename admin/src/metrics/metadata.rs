@@ -75,7 +75,7 @@ const RECONCILE: [Row<bool>; 1] = [gauge(
     |is_pending| u64::from(*is_pending),
 )];
 
-const BEHIND: [Row<usize>; 1] = [gauge(
+const ROLLED_BACK_DRIVES: [Row<usize>; 1] = [gauge(
     "holdfast_drives_behind",
     "Drives that were rolled back and have not been compared with the metadata yet.",
     |drives| *drives as u64,
@@ -89,10 +89,10 @@ pub(super) async fn export_rollbacks(admin: &Admin, page: &mut Page) {
         };
         Some((records.reconcile_pending_since_ms, records.behind().count()))
     };
-    let known = tokio::time::timeout(QUERY_DEADLINE, read).await;
-    let known = known.ok().flatten();
-    page.export_if_known(&RECONCILE, known.map(|it| it.0.is_some()));
-    page.export_if_known(&BEHIND, known.map(|it| it.1));
+    let rollbacks = tokio::time::timeout(QUERY_DEADLINE, read).await;
+    let rollbacks = rollbacks.ok().flatten();
+    page.export_if_known(&RECONCILE, rollbacks.map(|it| it.0.is_some()));
+    page.export_if_known(&ROLLED_BACK_DRIVES, rollbacks.map(|it| it.1));
 }
 
 const QUERY_DEADLINE: Duration = Duration::from_secs(1);

@@ -137,14 +137,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_written_as_prometheus_reads_it() {
+    fn renders_prometheus_text_format() {
         let table = [
             counter("a_total", "All.", |(all, _): &(u64, Option<f64>)| *all),
             gauge_if_known("b", "Some.", |(_, some)| *some),
         ];
         let mut page = Page(String::new());
-        let odd = label("of", "a\"b\\c\nd");
-        page.export_each(&table, [(odd, (1, Some(0.5))), (label("of", 7), (2, None))]);
+        let needs_escaping = label("of", "a\"b\\c\nd");
+        page.export_each(
+            &table,
+            [
+                (needs_escaping, (1, Some(0.5))),
+                (label("of", 7), (2, None)),
+            ],
+        );
         page.export(&table[1..], (0, Some(-1.0)));
         assert_eq!(
             page.0,

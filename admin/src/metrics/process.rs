@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_says_what_it_takes() {
+    fn process_metrics_have_plausible_values() {
         let value = |at: usize| match PROCESS[at].read {
             Read::IfKnown(read) => read(&SystemTime::now()).unwrap(),
             Read::Integer(_) => unreachable!("all of these may be unknown"),

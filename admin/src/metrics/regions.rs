@@ -180,8 +180,8 @@ pub(super) fn export_spools(nodes: Option<&RemoteStore>, page: &mut Page) {
 
 pub(super) fn export(lags: Lags, page: &mut Page) {
     let as_of_ms = lags.as_of_ms;
-    let owed = lags.owed.into_iter();
-    let labelled = owed.map(|lag| (bucket_labels(&lag.region, &lag.bucket), (lag, as_of_ms)));
+    let backlogs = lags.owed.into_iter();
+    let labelled = backlogs.map(|lag| (bucket_labels(&lag.region, &lag.bucket), (lag, as_of_ms)));
     page.export_each(&LAG, labelled);
     let damaged = lags.unsearched.iter().filter(|it| it.is_damaged);
     let damaged = BTreeSet::from_iter(damaged.map(|it| label("region", &it.region)));

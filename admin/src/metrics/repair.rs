@@ -27,7 +27,7 @@ const RISK: [Row<Risk>; 3] = [
 ];
 
 /// The input of each row is the pending repairs and the current time.
-const OWED: [Row<(RepairBacklog, u64)>; 4] = [
+const PENDING_REPAIRS: [Row<(RepairBacklog, u64)>; 4] = [
     gauge(
         "holdfast_repair_owed_blobs",
         "Blobs that wait for repair, by `spares`.",
@@ -108,7 +108,7 @@ pub(super) fn export(admin: &Admin, page: &mut Page) {
     );
     let owed = status.by_spares.clone().into_iter();
     page.export_each(
-        &OWED,
+        &PENDING_REPAIRS,
         owed.map(|(spares, owed)| (label("spares", spares), (owed, now_ms))),
     );
     page.export(&REPAIR, status);

@@ -46,12 +46,12 @@ pub(super) async fn replication(
     call: &Call<api::GetReplication>,
 ) -> Reply<ReplicationView> {
     let lags = admin.metadata.lags().await?;
-    let mut owed: Vec<LagView> = lags.owed.into_iter().map(lag_view).collect();
+    let mut backlogs: Vec<LagView> = lags.owed.into_iter().map(lag_view).collect();
     let unsearched = lags.unsearched.iter();
     let unsearched: BTreeSet<_> = unsearched
         .map(|it| (it.region.as_str(), it.bucket.as_str()))
         .collect();
-    for lag in &mut owed {
+    for lag in &mut backlogs {
         // The time up to which the region is complete is unknown, because the backfill may still
         // find older objects that it lacks.
         if unsearched.contains(&(&lag.region, &lag.bucket)) {
@@ -59,10 +59,10 @@ pub(super) async fn replication(
         }
     }
     let unsearched = lags.unsearched.into_iter();
-    let mut going_on_without = BTreeMap::<_, Vec<_>>::new();
+    let mut buckets_not_waiting = BTreeMap::<_, Vec<_>>::new();
     for bucket in admin.metadata.buckets_with_replication().await? {
         for region in &bucket.replication.waived {
-            going_on_without
+            buckets_not_waiting
                 .entry(region.to_string())
                 .or_default()
                 .push(bucket.name.clone());
@@ -95,9 +95,9 @@ pub(super) async fn replication(
         on_demand: on_demand.map(demand_usage_view).collect(),
         missed: lags.missed,
         lost_versions: lags.lost_versions,
-        going_on_without,
+        going_on_without: buckets_not_waiting,
         as_of_ms: lags.as_of_ms,
-        owed,
+        owed: backlogs,
         unsearched: unsearched
             .map(|search| UnsearchedView {
                 region: search.region.to_string(),

@@ -21,7 +21,7 @@ async fn all_limits(catalog: &Catalog) -> Reply<BandwidthLimitsView> {
     let all = catalog.metadata.bandwidth_limits().await?;
     let now_ms = catalog.metadata.now_ms();
     let limits = all.iter().map(|limit| {
-        let of_pair = all
+        let same_region_pair = all
             .iter()
             .filter(|it| it.from == limit.from && it.to == limit.to);
         BandwidthLimitView {
@@ -29,7 +29,7 @@ async fn all_limits(catalog: &Catalog) -> Reply<BandwidthLimitsView> {
             to: limit.to.to_string(),
             during: limit.during.to_string(),
             bytes_per_second: limit.bytes_per_second,
-            in_force: BandwidthLimit::in_force(of_pair, now_ms) == Some(limit),
+            in_force: BandwidthLimit::in_force(same_region_pair, now_ms) == Some(limit),
         }
     });
     Ok(BandwidthLimitsView {

@@ -131,11 +131,11 @@ impl MetadataCopies {
     }
 
     fn newest_journal(&self, lost: Option<&Region>) -> Option<&(Region, u64)> {
-        let left = self
+        let remaining = self
             .journals
             .iter()
             .filter(|it| Some(&it.0) != lost && !self.down.contains(&it.0));
-        left.min_by_key(|it| it.1)
+        remaining.min_by_key(|it| it.1)
     }
 
     fn effect_on_servers(&self, probe: &DatabaseProbe, lost: &Region) -> (DatabaseEffect, String) {
@@ -168,9 +168,9 @@ impl MetadataCopies {
         if let Some(only) = probe.single_site() {
             servers.retain(|it| it.name == only.name);
         }
-        let was_stretched = is_stretched(&servers);
+        let was_in_several_regions = is_stretched(&servers);
         if let Some(site) = probe.servers.first().and_then(|it| it.region.as_ref())
-            && !was_stretched
+            && !was_in_several_regions
             && site.as_str() != MANAGED_REGION
             && !self.regions.contains(site)
         {
@@ -189,7 +189,7 @@ impl MetadataCopies {
         );
         // With servers in several regions, a commit must reach two of them.
         let can_commit = servers.len() > needed.max(usize::from(probe.needs_standby))
-            && is_stretched(&servers) == was_stretched;
+            && is_stretched(&servers) == was_in_several_regions;
         match (servers.is_empty(), unlisted) {
             (true, Some(name)) => unknown(&format!(
                 "the location of standby {name} is unknown, because `[metadata] servers` omits it"

@@ -82,19 +82,19 @@ async fn up(admin: &Admin, call: &Call<api::DeclareRegionUp>) -> Reply<DoneView>
 /// `policies` are considered, because an object can name any of them as its storage class. That
 /// policy's regions and commit mode then apply in addition to the bucket's.
 fn outage_behavior(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<PromiseView> {
-    let of_bucket = policies.iter().find(|policy| policy.name == bucket.policy);
-    let waits = |class: &&Policy| {
-        let both = || of_bucket.into_iter().chain([*class]);
-        both().any(|policy| policy.commit != CommitMode::Async)
-            && may_copy_to(both(), bucket, region)
+    let bucket_policy = policies.iter().find(|policy| policy.name == bucket.policy);
+    let waits_for_region = |class: &&Policy| {
+        let bucket_and_class_policies = || bucket_policy.into_iter().chain([*class]);
+        bucket_and_class_policies().any(|policy| policy.commit != CommitMode::Async)
+            && may_copy_to(bucket_and_class_policies(), bucket, region)
     };
-    let waiting: Vec<&Policy> = policies.iter().filter(waits).collect();
-    let own = waiting.iter().find(|policy| policy.name == bucket.policy);
-    let is_waived = bucket.replication.waived.contains(region);
-    (is_waived || !waiting.is_empty()).then(|| PromiseView {
+    let waiting: Vec<&Policy> = policies.iter().filter(waits_for_region).collect();
+    let waiting_bucket_policy = waiting.iter().find(|policy| policy.name == bucket.policy);
+    let continues_without_region = bucket.replication.waived.contains(region);
+    (continues_without_region || !waiting.is_empty()).then(|| PromiseView {
         bucket: bucket.name.clone(),
-        commit: own.map(|policy| policy.commit.to_string()),
-        writes: if is_waived {
+        commit: waiting_bucket_policy.map(|policy| policy.commit.to_string()),
+        writes: if continues_without_region {
             Outage::Continue
         } else {
             Outage::Stop

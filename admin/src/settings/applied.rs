@@ -22,14 +22,14 @@ async fn show(catalog: &Catalog, _: &Call<api::GetApplied>) -> Reply<AppliedView
 
 async fn change(catalog: &Catalog, call: &Call<api::ChangeApplied>) -> Reply<AppliedView> {
     let change: AppliedChange = call.body()?;
-    let mut now = catalog.applied().await?;
+    let mut record = catalog.applied().await?;
     for (name, value) in change.applied {
         match value {
-            Some(value) => drop(now.applied.insert(name, value)),
-            None => drop(now.applied.remove(&name)),
+            Some(value) => drop(record.applied.insert(name, value)),
+            None => drop(record.applied.remove(&name)),
         }
     }
-    let text = serde_json::to_string(&now.applied)
+    let text = serde_json::to_string(&record.applied)
         .map_err(|error| AdminError::internal(error.to_string()))?;
     if text.len() > MAX_BYTES {
         return Err(AdminError::invalid(format!(
@@ -37,7 +37,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeApplied>) -> Reply<App
         )));
     }
     catalog.metadata.put_setting(SETTING, &text).await?;
-    Ok(now)
+    Ok(record)
 }
 
 impl Catalog {

@@ -54,16 +54,16 @@ async fn list_keys(admin: &Admin) -> Reply<MasterKeysView> {
         let wrapping = wrapping.as_ref();
         wrapping.is_some_and(|wrapping| wrapping.id() == key.id())
     });
-    let known = admin.metadata.master_keys().await?;
-    let mut uses: BTreeMap<String, MasterKeyUse> = known
+    let usage = admin.metadata.master_keys().await?;
+    let mut uses: BTreeMap<String, MasterKeyUse> = usage
         .into_iter()
-        .map(|known| (known.key.clone(), known))
+        .map(|usage| (usage.key.clone(), usage))
         .collect();
     let mut keys = Vec::with_capacity(local_keys.len());
     for (index, key) in local_keys.iter().enumerate() {
-        let known = uses.remove(key.id().as_str());
-        let state = match &known {
-            Some(known) if known.retired => "retired",
+        let usage = uses.remove(key.id().as_str());
+        let state = match &usage {
+            Some(usage) if usage.retired => "retired",
             _ if newest == Some(index) => "newest",
             _ if newest.is_none_or(|newest| index < newest) => "waiting",
             _ => "opens",
@@ -73,16 +73,16 @@ async fn list_keys(admin: &Admin) -> Reply<MasterKeysView> {
             key.id().to_string(),
             state,
             created_ms,
-            known.as_ref(),
+            usage.as_ref(),
         ));
     }
     if !admin.metadata.restore_points().await?.is_empty() {
         keys.iter_mut()
             .for_each(|it| it.kept_for_restore_point = it.state != "retired");
     }
-    for (id, known) in uses {
-        let state = if known.retired { "retired" } else { "missing" };
-        keys.push(master_key(id, state, None, Some(&known)));
+    for (id, usage) in uses {
+        let state = if usage.retired { "retired" } else { "missing" };
+        keys.push(master_key(id, state, None, Some(&usage)));
     }
     if admin.master_keys.is_in_cluster() {
         mark_missing_in_processes(&mut keys, &admin.metadata.processes().await?);
@@ -92,8 +92,8 @@ async fn list_keys(admin: &Admin) -> Reply<MasterKeysView> {
 
 /// Records for each key which processes lack it, and adds the keys that only other processes have.
 fn mark_missing_in_processes(keys: &mut Vec<MasterKeyView>, processes: &[ProcessHeartbeat]) {
-    let processes = processes.iter().filter(|seen| seen.may_serve());
-    let processes: Vec<&ClusterProcess> = processes.map(|seen| &seen.process).collect();
+    let processes = processes.iter().filter(|heartbeat| heartbeat.may_serve());
+    let processes: Vec<&ClusterProcess> = processes.map(|heartbeat| &heartbeat.process).collect();
     for id in processes
         .iter()
         .flat_map(|it| it.master_keys.iter().flatten())
@@ -103,8 +103,8 @@ fn mark_missing_in_processes(keys: &mut Vec<MasterKeyView>, processes: &[Process
         }
     }
     for key in keys.iter_mut().filter(|key| key.state != "retired") {
-        let lack = processes.iter().filter(|it| !it.has_master_key(&key.id));
-        key.lacked_by = lack.map(|it| it.name.clone()).collect();
+        let lacking = processes.iter().filter(|it| !it.has_master_key(&key.id));
+        key.lacked_by = lacking.map(|it| it.name.clone()).collect();
     }
 }
 
@@ -134,16 +134,16 @@ fn master_key(
     id: String,
     state: &str,
     made_ms: Option<u64>,
-    known: Option<&MasterKeyUse>,
+    usage: Option<&MasterKeyUse>,
 ) -> MasterKeyView {
-    let blobs = known.map_or(0, |known| known.blobs);
+    let blobs = usage.map_or(0, |usage| usage.blobs);
     MasterKeyView {
         id,
         state: state.to_owned(),
         made_ms,
         blobs,
         or_more: blobs >= MasterKeyUse::COUNTED,
-        secrets: known.map_or(0, |known| known.secrets),
+        secrets: usage.map_or(0, |usage| usage.secrets),
         kept_for_restore_point: false,
         lacked_by: Vec::new(),
     }

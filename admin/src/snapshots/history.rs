@@ -97,10 +97,10 @@ fn regions(settings: &HistorySettings) -> Vec<Region> {
     schedules.flat_map(|it| it.regions.clone()).collect()
 }
 
-fn require_unchanged(current: HistorySettings, read: &str) -> Reply<HistorySettings> {
-    let read: HistorySettingsView = serde_json::from_str(read)
+fn require_unchanged(current: HistorySettings, expected: &str) -> Reply<HistorySettings> {
+    let expected: HistorySettingsView = serde_json::from_str(expected)
         .map_err(|error| AdminError::invalid(format!("`if_settings` is not valid: {error}")))?;
-    match read == current.clone().into() {
+    match expected == current.clone().into() {
         true => Ok(current),
         false => Err(MetadataError::history_settings_changed().into()),
     }

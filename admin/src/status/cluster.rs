@@ -133,7 +133,7 @@ pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> Da
             is_streaming,
         } => {
             let positions = leader.and_then(|it| it.0).zip(*position);
-            status.lag_bytes = positions.map(|(leader, own)| leader.saturating_sub(own));
+            status.lag_bytes = positions.map(|(leader, standby)| leader.saturating_sub(standby));
             if !is_streaming {
                 status.role = DatabaseRole::Disconnected;
             }

@@ -138,14 +138,15 @@ impl RequestHealth {
                 it.seconds, it.error
             )
         };
-        let silence = state.last_heartbeat.map(|it| it.elapsed());
-        let silence = silence.filter(|it| *it > Duration::from_millis(HEARTBEAT_TIMEOUT_MS));
-        let reason = if let Some(own) = state.writes.failure(self.window) {
-            Some(failed("here", &own))
-        } else if let Some(shared) = &state.region_writes {
-            Some(failed("in this region", shared))
+        let heartbeat_age = state.last_heartbeat.map(|it| it.elapsed());
+        let heartbeat_age =
+            heartbeat_age.filter(|it| *it > Duration::from_millis(HEARTBEAT_TIMEOUT_MS));
+        let reason = if let Some(local_failure) = state.writes.failure(self.window) {
+            Some(failed("here", &local_failure))
+        } else if let Some(region_failure) = &state.region_writes {
+            Some(failed("in this region", region_failure))
         } else {
-            silence.map(|it| {
+            heartbeat_age.map(|it| {
                 format!(
                     "metadata: no heartbeat was committed for {} s",
                     it.as_secs()
@@ -278,15 +279,15 @@ pub(crate) fn affects_all_gateways(failures: &[&RequestFailure], gateways: usize
 
 /// Returns whether `finding` already explains why requests of the kind `code` fail in `region`.
 pub(crate) fn explains(finding: &Finding, code: Code, region: Option<&str>) -> bool {
-    let is_there = finding
+    let is_in_region = finding
         .subject
         .region
         .as_deref()
         .is_none_or(|it| Some(it) == region);
     match finding.code {
         Code::NoDatabaseLeader | Code::NoDatabaseStandby => true,
-        Code::RegionOffline => is_there,
-        Code::WritesUnavailable => is_there && code == Code::WritesFailing,
+        Code::RegionOffline => is_in_region,
+        Code::WritesUnavailable => is_in_region && code == Code::WritesFailing,
         _ => false,
     }
 }

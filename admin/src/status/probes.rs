@@ -142,12 +142,16 @@ impl Admin {
     /// Returns whether this process can serve reads and writes now.
     pub(crate) async fn readiness(&self) -> Readiness {
         let nodes = self.nodes.as_ref();
-        let mut elsewhere = nodes.map_or_else(Vec::new, |nodes| nodes.store.drives());
-        elsewhere.retain(|drive| drive.region != self.facts.region);
+        let mut remote_drives = nodes.map_or_else(Vec::new, |nodes| nodes.store.drives());
+        remote_drives.retain(|drive| drive.region != self.facts.region);
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
         let writability = self
             .policies
-            .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
+            .writability(
+                &self.metadata,
+                layout,
+                &[&drives[..], &remote_drives].concat(),
+            )
             .await;
         let readiness = readiness(
             self.metadata.healthy(),
@@ -156,7 +160,7 @@ impl Admin {
             self.metadata.journal_status().as_ref(),
             writability,
             &drives,
-            &elsewhere,
+            &remote_drives,
         );
         let readiness = with_hold(readiness, self.metadata.hold());
         let mut readiness = with_audit(readiness, self.audit.failure());

@@ -95,20 +95,20 @@ fn promise(facts: &Facts) -> ProtectionView {
     let (schemes, drives) = (&facts.schemes, &facts.drives);
     let (census, journal) = (facts.census.as_ref(), facts.journal.as_ref());
     let in_pools = |it: &&Drive| schemes.iter().any(|scheme| scheme.pool.admits(it));
-    let all = drives.iter().filter(in_pools);
-    let online = all.clone().filter(|it| it.state.readable()).count();
+    let pool_drives = drives.iter().filter(in_pools);
+    let online = pool_drives.clone().filter(|it| it.state.readable()).count();
     let wording = SentenceBuilder {
         main: schemes[0].layout,
         is_one_disk: facts.shared_disks == Some(1),
         online,
-        has_offline: online < all.count(),
+        has_offline: online < pool_drives.count(),
     };
     let stopped = journal.filter(|it| it.state == JournalState::Stopped);
-    let writes: Vec<_> = schemes
+    let protection_by_scheme: Vec<_> = schemes
         .iter()
         .map(|it| NewObjects::of(it, drives))
         .collect();
-    let new = writes
+    let new = protection_by_scheme
         .iter()
         .flatten()
         .min_by_key(|it| it.spares)
@@ -120,7 +120,10 @@ fn promise(facts: &Facts) -> ProtectionView {
     // written, every figure is mentioned.
     let is_weaker = |spares: usize| new.as_ref().is_none_or(|it| spares < it.spares);
     let mut exceptions = Vec::new();
-    let refused = schemes.iter().zip(&writes).find(|it| it.1.is_none());
+    let refused = schemes
+        .iter()
+        .zip(&protection_by_scheme)
+        .find(|it| it.1.is_none());
     if let Some((scheme, _)) = refused.filter(|_| new.is_some()) {
         let layout = scheme.layout;
         exceptions.push(format!(
@@ -229,7 +232,7 @@ impl SentenceBuilder {
         }
     }
 
-    fn new_objects(&self, new: &NewObjects, holds_for_all: bool, has_journal: bool) -> String {
+    fn new_objects(&self, new: &NewObjects, has_no_exceptions: bool, has_journal: bool) -> String {
         let (loss, layout) = (self.loss(new.spares), new.layout);
         if new.spares < layout.m().into() {
             let size = new.from_bytes.map(|it| format!(" above {}", bytes(it)));
@@ -241,7 +244,7 @@ impl SentenceBuilder {
                 count(layout.width().into(), "fragment")
             );
         }
-        match (holds_for_all, has_journal) {
+        match (has_no_exceptions, has_journal) {
             _ if layout.m() == 0 => {
                 "no redundancy. If a drive fails, the objects on it are lost.".to_owned()
             }

@@ -71,8 +71,8 @@ pub(crate) fn readiness(
     let healthy = metadata.is_ok() && journal.is_none_or(|journal| !journal.is_outdated);
     let reads_from_copies = readable < k && count(elsewhere) >= k;
     let reads = healthy && (readable >= k || reads_from_copies) && missing_keys.is_empty();
-    let commits = journal.is_none_or(|journal| journal.state != JournalState::Stopped);
-    let writes = reads && writability.is_writable && commits && metadata_writes.is_ok();
+    let journal_can_commit = journal.is_none_or(|journal| journal.state != JournalState::Stopped);
+    let writes = reads && writability.is_writable && journal_can_commit && metadata_writes.is_ok();
 
     let mut reasons: Vec<String> = drives
         .iter()
@@ -107,7 +107,11 @@ pub(crate) fn readiness(
     }
     reasons.extend(writability.reasons);
     if let Some(journal) = journal.filter(|journal| journal.state != JournalState::Whole) {
-        let prefix = if commits { "" } else { "writes are refused: " };
+        let prefix = if journal_can_commit {
+            ""
+        } else {
+            "writes are refused: "
+        };
         reasons.push(format!("{prefix}{}", journal.reason));
     }
     Readiness {
@@ -171,9 +175,13 @@ mod tests {
         )
     }
 
-    fn judged(metadata: Result<(), String>, offline: usize, away_as: DriveState) -> Readiness {
+    fn evaluated(
+        metadata: Result<(), String>,
+        offline: usize,
+        offline_state: DriveState,
+    ) -> Readiness {
         let mut states = vec![DriveState::Online; 6];
-        states[..offline].fill(away_as);
+        states[..offline].fill(offline_state);
         readiness(
             metadata,
             Ok(()),
@@ -186,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_without_enough_holders_stops_writes_and_one_that_is_mended_does_not() {
+    fn a_stopped_journal_stops_writes_and_a_degraded_one_does_not() {
         let with = |state, reason: &str| {
             let journal = JournalStatus {
                 state,
@@ -230,8 +238,8 @@ mod tests {
     }
 
     #[test]
-    fn all_there_is_ready_and_has_nothing_to_say() {
-        let all = judged(Ok(()), 0, DriveState::Missing);
+    fn all_drives_online_is_ready_without_reasons() {
+        let all = evaluated(Ok(()), 0, DriveState::Missing);
         assert_eq!(
             all,
             Readiness {
@@ -249,16 +257,17 @@ mod tests {
             let (first, current) = (first.parse().unwrap(), current.parse().unwrap());
             let writability = Writability::of_changed_layout(first, current, &three);
             assert_eq!(writability.layout, current);
-            let judged = super::readiness(Ok(()), Ok(()), vec![], None, writability, &three, &[]);
-            (judged.reads, judged.writes)
+            let evaluated =
+                super::readiness(Ok(()), Ok(()), vec![], None, writability, &three, &[]);
+            (evaluated.reads, evaluated.writes)
         };
         assert_eq!(served("4+2", "copies:3"), (true, true));
         assert_eq!(served("2+1", "4+2"), (true, false));
     }
 
     #[test]
-    fn one_away_is_ready_and_named() {
-        let one = judged(Ok(()), 1, DriveState::Missing);
+    fn one_offline_drive_is_ready_and_listed() {
+        let one = evaluated(Ok(()), 1, DriveState::Missing);
         assert!(one.reads && one.writes);
         assert_eq!(
             one.reasons,
@@ -267,8 +276,8 @@ mod tests {
     }
 
     #[test]
-    fn two_away_read_but_do_not_write() {
-        let two = judged(Ok(()), 2, DriveState::Faulty);
+    fn two_offline_drives_allow_reads_but_not_writes() {
+        let two = evaluated(Ok(()), 2, DriveState::Faulty);
         assert!(two.reads && !two.writes);
         assert_eq!(two.reasons.len(), 3);
         assert_eq!(
@@ -279,13 +288,13 @@ mod tests {
 
     #[test]
     fn read_only_drives_count_for_reads() {
-        let full = judged(Ok(()), 6, DriveState::ReadOnly);
+        let full = evaluated(Ok(()), 6, DriveState::ReadOnly);
         assert!(full.reads && !full.writes);
     }
 
     #[test]
-    fn three_away_is_not_ready() {
-        let three = judged(Ok(()), 3, DriveState::Missing);
+    fn three_offline_drives_are_not_ready() {
+        let three = evaluated(Ok(()), 3, DriveState::Missing);
         assert!(!three.reads && !three.writes);
         assert!(
             three
@@ -295,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn more_drives_than_fragments_make_more_than_m_away_a_warning() {
+    fn more_than_m_offline_drives_in_a_large_pool_are_only_a_warning() {
         let mut states = vec![DriveState::Online; 12];
         states[..3].fill(DriveState::Missing);
-        let judged = readiness(
+        let evaluated = readiness(
             Ok(()),
             Ok(()),
             vec![],
@@ -307,9 +316,9 @@ mod tests {
             &drives(&states),
             &[],
         );
-        assert!(judged.reads && judged.writes);
+        assert!(evaluated.reads && evaluated.writes);
         assert!(
-            judged
+            evaluated
                 .reasons
                 .iter()
                 .any(|reason| reason.contains("on more than 2 of them can't be read"))
@@ -317,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_of_the_metadata_stops_writes_alone() {
+    fn a_full_metadata_disk_stops_only_writes() {
         let full = readiness(
             Ok(()),
             Err("no room: /m is full".to_owned()),
@@ -339,14 +348,14 @@ mod tests {
         let missing = vec!["master key 7a is in use".to_owned()];
         let drives = drives(&[DriveState::Online; 6]);
         let layout = "4+2".parse().unwrap();
-        let judged = readiness(Ok(()), Ok(()), missing.clone(), None, layout, &drives, &[]);
-        assert!(!judged.reads && !judged.writes);
-        assert_eq!(judged.reasons, missing);
+        let evaluated = readiness(Ok(()), Ok(()), missing.clone(), None, layout, &drives, &[]);
+        assert!(!evaluated.reads && !evaluated.writes);
+        assert_eq!(evaluated.reasons, missing);
     }
 
     #[test]
     fn without_metadata_nothing_is_served() {
-        let offline = judged(Err("the file is gone".to_owned()), 0, DriveState::Missing);
+        let offline = evaluated(Err("the file is gone".to_owned()), 0, DriveState::Missing);
         let reasons = vec!["metadata: the file is gone".to_owned()];
         assert_eq!(
             offline,
@@ -359,17 +368,33 @@ mod tests {
     }
 
     #[test]
-    fn a_region_without_drives_reads_what_others_have() {
+    fn a_region_with_no_online_drives_reads_from_other_regions() {
         let layout = "4+2".parse().unwrap();
-        let (offline, there) = (
+        let (offline, remote_drives) = (
             drives(&[DriveState::Missing; 6]),
             drives(&[DriveState::Online; 6]),
         );
-        let judged = readiness(Ok(()), Ok(()), vec![], None, layout, &offline, &there);
-        assert_eq!((judged.reads, judged.writes), (true, false));
-        let last = judged.reasons.iter().rev().nth(1).unwrap();
-        assert!(last.contains("other regions"), "{judged:?}");
-        let judged = readiness(Ok(()), Ok(()), vec![], None, layout, &offline, &there[..3]);
-        assert!(!judged.reads);
+        let evaluated = readiness(
+            Ok(()),
+            Ok(()),
+            vec![],
+            None,
+            layout,
+            &offline,
+            &remote_drives,
+        );
+        assert_eq!((evaluated.reads, evaluated.writes), (true, false));
+        let last = evaluated.reasons.iter().rev().nth(1).unwrap();
+        assert!(last.contains("other regions"), "{evaluated:?}");
+        let evaluated = readiness(
+            Ok(()),
+            Ok(()),
+            vec![],
+            None,
+            layout,
+            &offline,
+            &remote_drives[..3],
+        );
+        assert!(!evaluated.reads);
     }
 }

@@ -42,9 +42,9 @@ impl Admin {
         let usable = usable_by_node(free, &drives);
         let mut views = Vec::new();
         for policy in &policies {
-            let mut seen = BTreeSet::new();
+            let mut reported_pools = BTreeSet::new();
             for scheme in policy.schemes_in(&self.facts.region) {
-                if seen.insert(scheme.pool.clone()) {
+                if reported_pools.insert(scheme.pool.clone()) {
                     let nodes = node_rooms(&scheme.pool, &drives, &usable);
                     views.push(room_view(&policy.name, scheme, &nodes));
                 }
@@ -91,11 +91,11 @@ fn room_view(policy: &str, scheme: Scheme, nodes: &[NodeFreeSpace]) -> RoomView 
     let Scheme {
         layout, protect, ..
     } = scheme;
-    let without = |lost: usize| {
+    let room_without_node = |lost: usize| {
         let others = nodes.iter().enumerate().filter(move |(at, _)| *at != lost);
         room(others.map(|(_, node)| node), layout, protect)
     };
-    let worst = (0..nodes.len()).map(without).min();
+    let worst = (0..nodes.len()).map(room_without_node).min();
     RoomView {
         policy: policy.to_owned(),
         layout: layout.to_string(),

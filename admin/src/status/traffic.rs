@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     /// Returns a history with one request in each sample of the first `seconds`.
-    fn steady(seconds: u64) -> TrafficHistory {
+    fn steady_history(seconds: u64) -> TrafficHistory {
         let history = TrafficHistory::new();
         for start_ms in (0..seconds * 1000).step_by(SAMPLE_MS as usize) {
             history.record(TrafficPeriod {
@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_span_has_longer_periods_and_none_that_is_unfinished() {
-        let history = steady(7 * 3600 + 100);
+    fn a_long_span_uses_longer_periods_and_omits_the_unfinished_one() {
+        let history = steady_history(7 * 3600 + 100);
         let view = history.view(60, (7 * 3600 + 105) * 1000);
         assert_eq!((view.period_seconds, view.periods.len()), (30, 120));
         assert!(view.periods.iter().all(|it| it.requests == 3));
@@ -129,8 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn gateways_are_added_up_and_none_twice() {
-        let (mut view, other) = (steady(30).view(1, 35_000), steady(20).view(1, 35_000));
+    fn each_gateway_is_counted_once_in_the_sum() {
+        let (mut view, other) = (
+            steady_history(30).view(1, 35_000),
+            steady_history(20).view(1, 35_000),
+        );
         view.add(Some(other.clone()));
         view.add(Some(other));
         view.add(None);

@@ -77,7 +77,7 @@ impl AvailabilitySource {
 impl Availability {
     /// Counts the blobs at risk, and returns for each region an iterator over the blobs that it
     /// can't read.
-    async fn of_sets(
+    async fn scan_sets(
         metadata: &Metadata,
         drives: &[Drive],
     ) -> Result<(Self, Vec<MemberWalk>), MetadataError> {
@@ -100,20 +100,20 @@ impl Availability {
         Ok((result, walks))
     }
 
-    /// Counts the unreadable object versions. `searched` is what the background search has found so
+    /// Counts the unreadable object versions. `search_progress` is what the background search has found so
     /// far.
     async fn count(
         metadata: &Metadata,
         drives: &[Drive],
-        searched: Progress,
+        search_progress: Progress,
     ) -> Result<Self, MetadataError> {
-        let (mut result, walks) = Self::of_sets(metadata, drives).await?;
-        let mut suspects = searched.blobs;
+        let (mut result, walks) = Self::scan_sets(metadata, drives).await?;
+        let mut suspects = search_progress.blobs;
         for members in walks {
             suspects.extend(result.first_members(metadata, members).await?);
         }
         if result.unreadable.is_partial || result.needs_search {
-            result.unreadable.is_partial = !searched.is_complete;
+            result.unreadable.is_partial = !search_progress.is_complete;
             for region in regions(drives) {
                 suspects.extend(metadata.blobs_pending_for(region, MAX_BLOBS).await?);
             }

@@ -201,23 +201,23 @@ impl PolicyUse {
     /// for can accept them.
     fn stopped_by_regions(&self, policies: &[Policy], drives: &[Drive]) -> Option<String> {
         let policy = policies.iter().find(|it| it.name == self.policy)?;
-        let may_miss = match policy.commit {
+        let tolerated_failures = match policy.commit {
             CommitMode::Async => return None,
             CommitMode::SemiSync(min) => self.awaited_regions.len().saturating_sub(min.into()),
             CommitMode::Sync => 0,
         };
-        let unable = self
+        let unwritable_regions = self
             .awaited_regions
             .iter()
             .filter(|it| !can_write(policy, it, drives));
-        let unable: Vec<&str> = unable.map(Region::as_str).collect();
-        (unable.len() > may_miss).then(|| {
+        let unwritable_regions: Vec<&str> = unwritable_regions.map(Region::as_str).collect();
+        (unwritable_regions.len() > tolerated_failures).then(|| {
             format!(
                 "policy {}: {} writes fail because {} can't store their copies; bring the region \
                  back, or see `holdfast admin region down`",
                 policy.name,
                 policy.commit,
-                unable.join(", ")
+                unwritable_regions.join(", ")
             )
         })
     }

@@ -59,8 +59,8 @@ pub(crate) async fn check_drives(metadata: &Metadata) {
 }
 
 async fn resize(metadata: &Metadata, limit: Duration) {
-    if let Some((mut size, may_lose)) = read(metadata).await {
-        size.may_lose = size.may_lose.max(may_lose);
+    if let Some((mut size, current_tolerance)) = read_sizes(metadata).await {
+        size.may_lose = size.may_lose.max(current_tolerance);
         metadata.resize_journal(size, limit).await;
     }
 }
@@ -74,16 +74,16 @@ pub async fn follow(
 ) {
     let mut too_large_since_ms = None;
     loop {
-        if let Some((mut size, may_lose)) = read(&metadata).await {
-            let (stored, counted_ms) = (census.borrow_and_update().as_ref())
+        if let Some((mut size, current_tolerance)) = read_sizes(&metadata).await {
+            let (max_stored_parity, counted_ms) = (census.borrow_and_update().as_ref())
                 .map_or((0, 0), |it| (it.max_parity, it.as_of_ms));
-            size.may_lose = size.may_lose.max(stored.into());
-            if size.may_lose >= may_lose {
+            size.may_lose = size.may_lose.max(max_stored_parity.into());
+            if size.may_lose >= current_tolerance {
                 too_large_since_ms = None;
             } else if counted_ms
                 < *too_large_since_ms.get_or_insert(clock.now_ms()) + SHRINK_DELAY_MS
             {
-                size.may_lose = may_lose;
+                size.may_lose = current_tolerance;
             }
             metadata.resize_journal(size, Duration::ZERO).await;
         }
@@ -95,7 +95,7 @@ pub async fn follow(
 
 /// Returns the required size, and the number of drive losses that the journal is currently sized
 /// for. Returns `None` with PostgreSQL.
-async fn read(metadata: &Metadata) -> Option<(JournalSize, usize)> {
+async fn read_sizes(metadata: &Metadata) -> Option<(JournalSize, usize)> {
     let may_lose = metadata.journal_status()?.may_lose;
     let size = required(metadata).await;
     let size =

@@ -71,8 +71,8 @@ async fn check_stop(admin: &Admin, call: &Call<api::CheckNodeStop>) -> Reply<Nod
         if known.iter().all(|it| it.name != *name) {
             return Err(AdminError::not_found(format!("there is no node {name}")));
         }
-        let mut own = records.iter().filter(|it| it.node == *name);
-        if let Some(Drive { region, .. }) = own.find(|it| it.region != set.region) {
+        let mut node_drives = records.iter().filter(|it| it.node == *name);
+        if let Some(Drive { region, .. }) = node_drives.find(|it| it.region != set.region) {
             return Err(AdminError::conflict(format!(
                 "node {name} is in region {region}: ask there, with --endpoint"
             )));

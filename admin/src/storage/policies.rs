@@ -189,12 +189,12 @@ impl Admin {
         let drives = self.drives_in_use().await?;
         for region in std::iter::once(here).chain(policy.copy_regions()) {
             if let Some(shortfall) = shortfall(policy, region, &drives, Writes::Whole) {
-                let there = drives.iter().filter(|it| shortfall.pool.admits(it));
+                let pool_drives = drives.iter().filter(|it| shortfall.pool.admits(it));
                 let scope = match region == here {
                     true => "the store".to_owned(),
                     false => format!("region {region}"),
                 };
-                return Err(too_few_drives(policy, &shortfall, &scope, there));
+                return Err(too_few_drives(policy, &shortfall, &scope, pool_drives));
             }
         }
         Ok(())

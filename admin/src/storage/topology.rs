@@ -101,7 +101,7 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
             "no drive of region {region} is in that zone, on that node, or has that id"
         )));
     };
-    let mut stored = stored_data(&admin.metadata, &region, &lost, &remaining).await?;
+    let mut stored = effect_on_stored_data(&admin.metadata, &region, &lost, &remaining).await?;
     let mut filter = call.caller()?.key_filter(&admin.metadata);
     for it in &mut stored.lost {
         filter.hide(&it.bucket, [&mut it.key]).await?;
@@ -122,21 +122,22 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
 }
 
 fn is_in(drive: &Drive, unit: &api::CheckLoss) -> bool {
-    let fits = |given: &Option<String>, own: &str| given.as_ref().is_none_or(|given| given == own);
-    fits(&unit.zone, &drive.zone)
-        && fits(&unit.node, &drive.node)
-        && fits(&unit.drive, &drive.id.to_string())
+    let matches =
+        |given: &Option<String>, actual: &str| given.as_ref().is_none_or(|given| given == actual);
+    matches(&unit.zone, &drive.zone)
+        && matches(&unit.node, &drive.node)
+        && matches(&unit.drive, &drive.id.to_string())
 }
 
 fn write_effect(policy: &Policy, region: &Region, remaining: &[Drive]) -> WriteEffectView {
-    let lack = |tolerated, effect| {
+    let shortfall_effect = |tolerated, effect| {
         Some((
             effect,
             shortfall(policy, region, remaining, tolerated)?.to_string(),
         ))
     };
-    let (effect, reason) = lack(Writes::NeedsRepair, WriteEffect::Stopped)
-        .or_else(|| lack(Writes::Whole, WriteEffect::Degraded))
+    let (effect, reason) = shortfall_effect(Writes::NeedsRepair, WriteEffect::Stopped)
+        .or_else(|| shortfall_effect(Writes::Whole, WriteEffect::Degraded))
         .unwrap_or((WriteEffect::Unaffected, String::new()));
     WriteEffectView {
         policy: policy.name.clone(),
@@ -145,7 +146,7 @@ fn write_effect(policy: &Policy, region: &Region, remaining: &[Drive]) -> WriteE
     }
 }
 
-async fn stored_data(
+async fn effect_on_stored_data(
     metadata: &Metadata,
     region: &Region,
     lost: &[Drive],
@@ -158,7 +159,8 @@ async fn stored_data(
         .collect();
     let filter = SetFilter::OnDrives(lost.iter().map(|it| it.id).collect());
     let mut walk = SetWalk::new(filter).in_region(region.clone());
-    let (mut view, mut members, mut chosen) = (LossView::default(), MemberWalk::default(), 0);
+    let (mut view, mut members, mut selected_blobs) =
+        (LossView::default(), MemberWalk::default(), 0);
     while !walk.is_at_end() {
         for set in metadata.next_sets(&mut walk).await? {
             let spares = set.spares(|it| readable.contains(&it));
@@ -166,8 +168,8 @@ async fn stored_data(
             view.fewest_spares = Some(view.fewest_spares.map_or(spares, |it| it.min(spares)));
             if spares < 0 {
                 view.unreadable_blobs += set.blobs;
-                if chosen < MAX_CHECKED_BLOBS as u64 {
-                    chosen += set.blobs;
+                if selected_blobs < MAX_CHECKED_BLOBS as u64 {
+                    selected_blobs += set.blobs;
                     members.push(set, 0);
                 }
             }
@@ -187,7 +189,7 @@ async fn stored_data(
         .await?;
     view.is_list_complete = view.is_count_complete
         && members.is_empty()
-        && chosen == view.unreadable_blobs
+        && selected_blobs == view.unreadable_blobs
         && versions.len() <= MAX_LISTED_VERSIONS;
     versions.sort();
     view.lost = versions

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_letter_is_named_by_its_place() {
+    fn a_dead_letter_id_is_its_change_log_position() {
         let place = ChangeCursor {
             transaction: 3,
             number: 17,
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_named_is_not_all() {
+    fn an_empty_selection_is_rejected() {
         let start = ChangeCursor::default();
         let selected_letters = |body: &str| {
             serde_json::from_str(body)

@@ -44,16 +44,17 @@ impl Crc64 {
     /// therefore cached with its buffer. A CRC is linear, so it is enough to advance the state by
     /// the block's length and add the cached CRC.
     pub fn update_shared(&mut self, bytes: &Bytes) {
-        let share = Buffer::cached_crc(bytes, || {
+        let block_contribution = Buffer::cached_crc(bytes, || {
             let mut block_crc = Self { state: 0 };
             block_crc.update(bytes);
             block_crc.state
         });
-        const PAST_BLOCK: u64 =
+        const BLOCK_SHIFT_FACTOR: u64 =
             Polynomial::CRC64_NVME.power_of_x(8 * Buffer::CACHED_CRC_LEN as u64);
-        match share {
-            Some(share) => {
-                self.state = Polynomial::CRC64_NVME.multiply(self.state, PAST_BLOCK) ^ share
+        match block_contribution {
+            Some(block_contribution) => {
+                self.state = Polynomial::CRC64_NVME.multiply(self.state, BLOCK_SHIFT_FACTOR)
+                    ^ block_contribution
             }
             None => self.update(bytes),
         }
@@ -77,7 +78,7 @@ mod tests {
     use super::{Buffer, Crc64, CrcAlgorithm};
 
     #[test]
-    fn shared_blocks_give_the_reference_also_in_reused_memory() {
+    fn cached_block_crcs_match_the_reference_when_buffers_are_reused() {
         const LEN: usize = Buffer::CACHED_CRC_LEN;
         for round in 0..4_u8 {
             let mut buffer = Buffer::new(LEN);
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn every_length_and_split_gives_the_reference() {
+    fn every_length_and_split_matches_the_reference() {
         let bytes: Vec<u8> = (0..140_000_u32)
             .map(|it| (it.wrapping_mul(0x9E37_79B9) >> 24) as u8)
             .collect();

@@ -215,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_lane_gets_what_the_reference_gives(
+        fn every_lane_matches_the_reference(
             seed in any::<u64>(),
             lanes in 1..=MAX_LANES,
             len in 0..20_usize,

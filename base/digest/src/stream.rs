@@ -34,10 +34,10 @@ pub struct Md5Stream {
 pub type Spawn = fn(Box<dyn FnOnce() + Send>);
 
 /// Length from which a stream is worth its own thread.
-const LONG_LEN: u64 = 1 << 20;
+const MIN_LEN_FOR_THREAD: u64 = 1 << 20;
 
 /// Shorter pieces are copied, because they may keep a much larger read buffer alive.
-const SHORT_LEN: usize = 16 << 10;
+const MIN_UNCOPIED_LEN: usize = 16 << 10;
 
 /// Number of copied bytes that are queued as one piece.
 const GATHERED_LEN: usize = 64 << 10;
@@ -108,7 +108,7 @@ impl Md5Stream {
         }
         let tail = piece.split_off(piece.len() - piece.len() % 64);
         self.tail[..tail.len()].copy_from_slice(&tail);
-        if piece.len() < SHORT_LEN {
+        if piece.len() < MIN_UNCOPIED_LEN {
             self.gather(&piece);
         } else {
             self.enqueue_gathered();
@@ -140,7 +140,7 @@ impl Md5Stream {
         let Some(id) = self.id else { return };
         let mut spawn = self
             .spawn
-            .filter(|_| self.len > LONG_LEN && matches!(until, WaitFor::HasCapacity));
+            .filter(|_| self.len > MIN_LEN_FOR_THREAD && matches!(until, WaitFor::HasCapacity));
         while let Some(run) = poll_fn(|context| self.combiner.poll_run(id, until, context)).await {
             if let Some(spawn) = spawn.take_if(|_| run.is_only_stream) {
                 spawn(Box::new(move || run.hash_while_only_stream()));

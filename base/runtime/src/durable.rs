@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn ancestors_get_the_mode_and_a_file_is_no_folder() {
+    fn create_folders_sets_the_mode_of_ancestors_and_fails_on_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let [outer, inner, file] = ["a", "a/b", "a/b/c"].map(|it| folder.path().join(it));
         create_folders(&inner, 0o700).unwrap();

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_a_seconds_worth_is_there_at_once() {
+    fn a_full_bucket_holds_exactly_one_second_of_tokens() {
         let now = Instant::now();
         let mut tokens = TokenBucket::full(10, now);
         for taken in 0..10 {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debt_is_paid_off_and_has_an_end() {
+    fn debt_is_repaid_and_capped() {
         let now = Instant::now();
         let mut tokens = TokenBucket::full(1000, now);
         tokens.take(6000, now);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_read_earlier_takes_nothing_back() {
+    fn an_out_of_order_timestamp_does_not_rewind_the_bucket() {
         let now = Instant::now() + secs(100);
         let mut tokens = TokenBucket::full(1, now);
         tokens.take(1, now + secs(5));
@@ -180,7 +180,7 @@ mod tests {
         /// For any arrival times, no interval admits more requests than the rate allows plus the
         /// burst. A request that waits for the returned time is admitted.
         #[test]
-        fn no_stretch_of_time_has_more_than_its_rate(
+        fn no_interval_exceeds_the_rate_plus_the_burst(
             rate in 1_u64..2000,
             gaps_micros in proptest::collection::vec(0_u64..400_000, 1..400),
         ) {

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_known_again_and_never_shown() {
+    fn a_verifier_matches_only_its_key_and_debug_hides_the_key() {
         let key = CustomerKey::new(&[3; 32]).unwrap();
         let other = CustomerKey::new(&[4; 32]).unwrap();
         let verifier = key.verifier();

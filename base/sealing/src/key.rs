@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_wraps_are_alike_and_no_key_is_printed() {
+    fn wrapping_is_randomized_and_debug_hides_the_key() {
         let (wrapping_key, data) = (Secret::random(), DataKey::fixed(1));
         assert_ne!(
             wrap(&wrapping_key, "a", &[0; 16], &data),

@@ -322,25 +322,25 @@ impl Keyring {
         blob: &[u8; 16],
         data: &DataKey,
     ) -> Result<(MasterKeyId, WrappedKey), NoWrappingKey> {
-        let by = self.wrapping_key_for_objects()?;
-        let wrapped = key::wrap(&by.secret, WRAP_PURPOSE, blob, data);
-        Ok((by.id.clone(), wrapped))
+        let master_key = self.wrapping_key_for_objects()?;
+        let wrapped = key::wrap(&master_key.secret, WRAP_PURPOSE, blob, data);
+        Ok((master_key.id.clone(), wrapped))
     }
 
-    /// Unwraps a blob's data key with the master key whose id is `by`.
+    /// Unwraps a blob's data key with the master key whose id is `master_key_id`.
     ///
     /// # Errors
     /// The outer error means that the master key is not in the keyring. The inner error means that
     /// the stored wrapped key was altered.
     pub fn unwrap(
         &self,
-        by: &str,
+        master_key_id: &str,
         blob: &[u8; 16],
         wrapped: &[u8],
     ) -> Result<Result<DataKey, UnwrapError>, UnknownMasterKey> {
         let keys = self.keys();
-        let key = keys.iter().find(|key| key.id.as_str() == by);
-        let key = key.ok_or_else(|| UnknownMasterKey(by.to_owned()))?;
+        let key = keys.iter().find(|key| key.id.as_str() == master_key_id);
+        let key = key.ok_or_else(|| UnknownMasterKey(master_key_id.to_owned()))?;
         Ok(key::unwrap(&key.secret, WRAP_PURPOSE, blob, wrapped))
     }
 }
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_ring_wraps_by_the_key_that_it_is_told() {
+    fn a_shared_keyring_wraps_with_the_selected_key() {
         let (old, new) = (MasterKey::random(1), MasterKey::random(2));
         let (old_id, new_id) = (old.id.clone(), new.id.clone());
         let ring = Keyring::shared([new, old]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_survives_its_line_and_a_typing_error_is_noticed() {
+    fn a_key_line_round_trips_and_typing_errors_are_detected() {
         let key = MasterKey::random(42);
         let line = key.line();
         let again = MasterKey::from_line(&line).unwrap();
@@ -441,7 +441,7 @@ mod tests {
 
     /// Metadata rows refer to keys by id, so stored data is readable only if the ids never change.
     #[test]
-    fn an_id_is_the_same_for_ever() {
+    fn key_ids_are_stable() {
         let key = MasterKey::parse("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", 0).unwrap();
         assert_eq!(key.id().as_str(), "450b25e9df484c70");
         assert!("abc".parse::<MasterKeyId>().is_err());

@@ -76,14 +76,14 @@ impl<S> Open<S> {
     /// Returns the requested part of the current chunk's plaintext, or `None` if the chunk is still
     /// incomplete.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Tampered> {
-        let wanted = self.chunks.len(self.chunk) + TAG_LEN as usize;
+        let sealed_chunk_len = self.chunks.len(self.chunk) + TAG_LEN as usize;
         if self.chunk_buffer.capacity() == 0 {
-            self.chunk_buffer.reserve(wanted);
+            self.chunk_buffer.reserve(sealed_chunk_len);
         }
-        let taken = (wanted - self.chunk_buffer.len()).min(self.piece.len());
+        let taken = (sealed_chunk_len - self.chunk_buffer.len()).min(self.piece.len());
         self.chunk_buffer.extend_from_slice(&self.piece[..taken]);
         self.piece.advance(taken);
-        if self.chunk_buffer.len() < wanted {
+        if self.chunk_buffer.len() < sealed_chunk_len {
             return Ok(None);
         }
         let mut chunk = std::mem::take(&mut self.chunk_buffer);

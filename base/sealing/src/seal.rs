@@ -47,14 +47,14 @@ impl<S> Seal<S> {
 
     /// Copies buffered content into the current chunk. Returns whether the chunk is full.
     fn fill(&mut self) -> bool {
-        let wanted = self.chunks.len(self.chunk);
+        let chunk_len = self.chunks.len(self.chunk);
         if self.chunk_buffer.capacity() == 0 {
             self.chunk_buffer.reserve((CHUNK_LEN + TAG_LEN) as usize);
         }
-        let taken = (wanted - self.chunk_buffer.len()).min(self.piece.len());
+        let taken = (chunk_len - self.chunk_buffer.len()).min(self.piece.len());
         self.chunk_buffer.extend_from_slice(&self.piece[..taken]);
         self.piece.advance(taken);
-        self.chunk_buffer.len() == wanted
+        self.chunk_buffer.len() == chunk_len
     }
 
     /// Encrypts and returns the current chunk, and moves on to the next.
@@ -107,9 +107,9 @@ where
 impl<S> Seal<S> {
     /// Returns the last chunk followed by zero bytes, which signal that the content was too long.
     fn overlong_last_chunk(&mut self) -> Bytes {
-        let beyond = self.piece.len();
+        let excess_len = self.piece.len();
         let mut all = BytesMut::from(&self.seal_chunk()[..]);
-        all.resize(all.len() + beyond, 0);
+        all.resize(all.len() + excess_len, 0);
         all.freeze()
     }
 }

@@ -103,7 +103,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn a_span_is_what_the_range_needs_and_no_more(
+        fn a_span_covers_exactly_the_chunks_of_its_range(
             len in 1..10 * CHUNK_LEN,
             a in any::<u64>(),
             b in any::<u64>(),

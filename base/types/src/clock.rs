@@ -73,7 +73,7 @@ impl Clock for ManualClock {
 /// A simulated machine clock for tests. Time passes on command, and the wall-clock time can jump.
 #[derive(Debug, Default)]
 pub struct JumpingClock {
-    shown_ms: AtomicU64,
+    wall_ms: AtomicU64,
     steady_ms: AtomicU64,
     is_synchronised: AtomicBool,
 }
@@ -82,7 +82,7 @@ impl JumpingClock {
     /// Creates the clock of a machine that has just booted, with the wall-clock time `now_ms`.
     pub const fn new(now_ms: u64) -> Self {
         Self {
-            shown_ms: AtomicU64::new(now_ms),
+            wall_ms: AtomicU64::new(now_ms),
             steady_ms: AtomicU64::new(0),
             is_synchronised: AtomicBool::new(false),
         }
@@ -91,12 +91,12 @@ impl JumpingClock {
     /// Advances both the wall-clock time and the monotonic time.
     pub fn pass_ms(&self, by_ms: u64) {
         self.steady_ms.fetch_add(by_ms, Ordering::SeqCst);
-        self.shown_ms.fetch_add(by_ms, Ordering::SeqCst);
+        self.wall_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 
     /// Sets the wall-clock time, forward or back, without advancing the monotonic time.
     pub fn set_ms(&self, now_ms: u64) {
-        self.shown_ms.store(now_ms, Ordering::SeqCst);
+        self.wall_ms.store(now_ms, Ordering::SeqCst);
     }
 
     /// Sets whether the clock is reported as synchronised.
@@ -108,7 +108,7 @@ impl JumpingClock {
 
 impl Clock for JumpingClock {
     fn now_ms(&self) -> u64 {
-        self.shown_ms.load(Ordering::SeqCst)
+        self.wall_ms.load(Ordering::SeqCst)
     }
 
     fn is_set(&self) -> bool {

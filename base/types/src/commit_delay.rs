@@ -36,7 +36,7 @@ mod tests {
     use super::{CommitDelay, Duration, MAX_DELAY, WRITERS_WITHOUT_DELAY};
 
     #[test]
-    fn only_few_writers_that_come_concurrently_wait() {
+    fn the_delay_applies_only_to_a_few_concurrent_writers() {
         let mut delay = CommitDelay::default();
         for (len, took, expected) in [
             (2, MAX_DELAY / 2, MAX_DELAY / 2),

@@ -134,11 +134,11 @@ impl Region {
     /// # Errors
     /// If it is empty, too long, or contains an invalid character.
     pub fn parse(text: &str) -> Result<Self, InvalidId> {
-        let fits = !text.is_empty() && text.len() <= Self::MAX_LEN;
-        let plain = text
+        let has_valid_len = !text.is_empty() && text.len() <= Self::MAX_LEN;
+        let has_valid_characters = text
             .bytes()
             .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        if fits && plain {
+        if has_valid_len && has_valid_characters {
             Ok(Self(text.into()))
         } else {
             Err(InvalidId {
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fragment_id_has_one_text() {
+    fn a_fragment_id_parses_only_in_its_canonical_form() {
         let id = FragmentId {
             blob: BlobId::generate(),
             region: Region::parse("us-east-1").unwrap(),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_id_says_when_it_was_made() {
+    fn a_blob_id_contains_its_creation_time() {
         let before = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .unwrap()
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_is_plain_and_short() {
+    fn invalid_region_names_are_rejected() {
         for good in ["a", "us-east-1", &"x".repeat(32)] {
             assert_eq!(Region::parse(good).unwrap().as_str(), good);
         }

@@ -322,7 +322,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quorums_are_those_of_the_architecture() {
+    fn write_quorum_is_k_plus_half_of_m_rounded_up() {
         let quorum = |text: &str| text.parse::<Layout>().unwrap().write_quorum();
         assert_eq!(quorum("4+2"), 5);
         assert_eq!(quorum("4+1"), 5);
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layout_reads_back_as_it_is_written() {
+    fn layouts_round_trip_and_invalid_ones_are_rejected() {
         for text in ["4+2", "1+0", "32+16", "4+2/4096", "copies:1", "copies:17"] {
             assert_eq!(text.parse::<Layout>().unwrap().to_string(), text);
         }

@@ -68,13 +68,13 @@ pub(crate) fn interpolate(sources: &[usize], wanted: &[usize]) -> Vec<u8> {
     let mut rows = Vec::with_capacity(wanted.len() * sources.len());
     for &block in wanted {
         // The product is 0 if `block` is itself a source. Only its own coefficient is then nonzero.
-        let whole = sources.iter().fold(1, |product, &source| {
+        let full_product = sources.iter().fold(1, |product, &source| {
             mul(product, difference(block, source))
         });
         rows.extend(sources.iter().zip(&weights).map(|(&source, &weight)| {
             match difference(block, source) {
                 0 => 1,
-                difference => div(whole, mul(weight, difference)),
+                difference => div(full_product, mul(weight, difference)),
             }
         }));
     }

@@ -133,7 +133,7 @@ fn checked_encode(code: Code, data: &[&[u8]], parity: &[&mut [u8]]) -> Result<us
     check_count("data", code.k(), data.len())?;
     check_count("parity", code.m(), parity.len())?;
     let lens = data.iter().map(|block| block.len());
-    one_len(lens.chain(parity.iter().map(|block| block.len())))
+    common_len(lens.chain(parity.iter().map(|block| block.len())))
 }
 
 /// Validates the arguments of [`Codec::reconstruct`] and returns the block length.
@@ -153,7 +153,7 @@ fn checked_reconstruct(
     check_indices(code, sources.iter().map(|source| source.0))?;
     check_indices(code, missing.iter().map(|block| block.0))?;
     let lens = sources.iter().map(|source| source.1.len());
-    one_len(lens.chain(missing.iter().map(|block| block.1.len())))
+    common_len(lens.chain(missing.iter().map(|block| block.1.len())))
 }
 
 fn check_count(what: &'static str, expected: usize, found: usize) -> Result<(), CodecError> {
@@ -179,7 +179,7 @@ fn check_indices(code: Code, indices: impl Iterator<Item = usize>) -> Result<(),
     Ok(())
 }
 
-fn one_len(mut lens: impl Iterator<Item = usize>) -> Result<usize, CodecError> {
+fn common_len(mut lens: impl Iterator<Item = usize>) -> Result<usize, CodecError> {
     let expected = lens.next().unwrap_or(0);
     match lens.find(|&len| len != expected) {
         Some(found) => Err(CodecError::BlockLen { expected, found }),

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kernel_that_computes_something_wrong_is_passed_over() {
+    fn a_kernel_that_fails_the_self_check_is_skipped() {
         let codec = Vectorized::choose(vec![Box::new(Faulty), Box::new(Table)]);
         assert_eq!(
             (codec.kernel(), codec.rejected()),

@@ -83,7 +83,7 @@ impl DurabilityInputs {
         }
         let mean_outage = self.unavailable_fraction() / rate;
         let n = f64::from(self.k) + f64::from(self.m);
-        let (mut step, mut until_loss) = (0.0, 0.0);
+        let (mut step, mut years_until_loss) = (0.0, 0.0);
         for missing in 0..=self.m {
             let missing = f64::from(missing);
             let failure_rate = (n - missing) * rate;
@@ -93,9 +93,9 @@ impl DurabilityInputs {
                 missing / mean_outage
             };
             step = 1.0 / failure_rate + repair_rate / failure_rate * step;
-            until_loss += step;
+            years_until_loss += step;
         }
-        1.0 / until_loss
+        1.0 / years_until_loss
     }
 
     /// Returns the additional losses per year from the destruction of whole zones. The `zones` hold
@@ -122,14 +122,15 @@ impl DurabilityInputs {
         };
         let unnoticed = self.scrub_years / 2.0 + rebuild_years;
         let failure_rate = self.failures_per_year * rebuild_years + self.rot_per_year * unnoticed;
-        let one = zone_count
+        let single_zone_losses = zone_count
             * zone_losses_per_year
             * binomial_tail(spare, n - in_zone, failure_rate.min(1.0));
-        let two = zone_count * (zone_count - 1.0) * zone_losses_per_year.powi(2) * rebuild_years;
+        let two_zone_losses =
+            zone_count * (zone_count - 1.0) * zone_losses_per_year.powi(2) * rebuild_years;
         if 2 * in_zone > u32::from(self.m) {
-            one + two
+            single_zone_losses + two_zone_losses
         } else {
-            one
+            single_zone_losses
         }
     }
 }

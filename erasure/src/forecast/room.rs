@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fullest_zone_decides() {
+    fn the_fullest_zone_limits_the_capacity() {
         let even: &[(&str, &[u64])] = &[("a", &[100; 4]), ("b", &[100; 4]), ("c", &[100; 4])];
         assert_eq!(room_on(even, "4+2"), 800);
         let one_is_full: [(&str, &[u64]); 3] = [even[0], even[1], ("c", &[25; 4])];
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_protected_from_the_loss_of_a_node_needs_enough_nodes() {
+    fn node_and_zone_protection_need_enough_nodes_and_zones() {
         let three = nodes(&[("a", &[100, 100]), ("b", &[100, 100]), ("c", &[100, 100])]);
         let layout = "2+1".parse().unwrap();
         for protect in [FailureDomain::Node, FailureDomain::Zone] {

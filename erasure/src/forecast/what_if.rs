@@ -106,9 +106,12 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the outcome of a write on the drives in their current state.
     pub fn writes(&self) -> Writes {
-        match place_by(self.drives, &self.request(), |_| false, &mut |_, among| {
-            among[0]
-        }) {
+        match place_by(
+            self.drives,
+            &self.request(),
+            |_| false,
+            &mut |_, candidates| candidates[0],
+        ) {
             Err(_) => Writes::Blocked,
             Ok(plan) if plan.chosen.iter().all(Option::is_some) => Writes::Whole,
             Ok(_) => Writes::NeedsRepair,
@@ -122,7 +125,10 @@ impl<'a> WhatIf<'a> {
             blob_len,
             ..self.request()
         };
-        let plan = place_by(self.drives, &request, |_| false, &mut |_, among| among[0]).ok()?;
+        let plan = place_by(self.drives, &request, |_| false, &mut |_, candidates| {
+            candidates[0]
+        })
+        .ok()?;
         let placed = plan.chosen.iter().flatten().count();
         placed.checked_sub(self.layout.k().into())
     }
@@ -202,9 +208,9 @@ impl<'a> WhatIf<'a> {
         drives: &[Drive],
         has_failed: &dyn Fn(&DriveId) -> bool,
     ) -> (usize, bool) {
-        let mut prefers_failed = |drives: &[&Drive], among: &[usize]| {
-            let doomed = among.iter().find(|at| has_failed(&drives[**at].id));
-            *doomed.unwrap_or(&among[0])
+        let mut prefers_failed = |drives: &[&Drive], candidates: &[usize]| {
+            let failing = candidates.iter().find(|at| has_failed(&drives[**at].id));
+            *failing.unwrap_or(&candidates[0])
         };
         match place_by(drives, &self.request(), |_| false, &mut prefers_failed) {
             // No blob can be placed on these drives, so none is lost.
@@ -249,7 +255,7 @@ impl<'a> WhatIf<'a> {
             }
         }
         // Nodes may give their drives the same paths.
-        let has_nodes = pool_drives
+        let has_several_nodes = pool_drives
             .iter()
             .any(|drive| drive.node != pool_drives[0].node);
         let mut equivalent_drives: Vec<(&Drive, usize)> = Vec::new();
@@ -266,7 +272,7 @@ impl<'a> WhatIf<'a> {
                 kind: FailureDomain::Drive,
                 name: match drive.path.as_str() {
                     "" => drive.id.to_string(),
-                    path if has_nodes => format!("{}:{path}", drive.node),
+                    path if has_several_nodes => format!("{}:{path}", drive.node),
                     path => path.to_owned(),
                 },
                 drives: BTreeSet::from([drive.id]),

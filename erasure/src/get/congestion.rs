@@ -205,13 +205,13 @@ impl Permit {
         state.window.record(sample);
     }
 
-    /// Waits until the call is late, which is after `usual` plus twice the transfer time of the
+    /// Waits until the call is late, which is after `hedge_after` plus twice the transfer time of the
     /// bytes in flight. The call then stops counting towards the window, so that a hanging drive
     /// can't block the route.
-    pub(crate) async fn late(&mut self, usual: Duration) {
-        sleep_until(self.admitted_at + usual).await;
+    pub(crate) async fn late(&mut self, hedge_after: Duration) {
+        sleep_until(self.admitted_at + hedge_after).await;
         let transfer_secs = self.route.0.lock().in_flight_bytes as f64 / self.rate;
-        let allowed = usual + Duration::from_secs_f64(2.0 * transfer_secs);
+        let allowed = hedge_after + Duration::from_secs_f64(2.0 * transfer_secs);
         sleep_until(self.admitted_at + allowed.min(HEDGE_FAR_MAX)).await;
         {
             let mut state = self.route.0.lock();

@@ -119,8 +119,8 @@ impl OpenGet {
         let requested_at = Instant::now();
         let may_be_in_place =
             self.rest.start == self.start && matches!(self.memory, Memory::Reserved { .. });
-        let only = may_be_in_place.then(|| single_block(self.location(), &self.rest));
-        let block = match only.flatten() {
+        let only_block = may_be_in_place.then(|| single_block(self.location(), &self.rest));
+        let block = match only_block.flatten() {
             Some(part) => {
                 read_in_place(Arc::clone(&self.reading), &part, &self.rest, self.begun).await?
             }
@@ -159,9 +159,9 @@ impl OpenGet {
 
     /// Like [`OpenGet::start_runs`], for a get that the download has announced but not begun to
     /// consume.
-    pub(super) fn prefetch(&mut self, before: PendingRuns) -> Option<PendingRuns> {
+    pub(super) fn prefetch(&mut self, earlier_gets: PendingRuns) -> Option<PendingRuns> {
         self.unpark();
-        let ahead = self.start_runs(before);
+        let ahead = self.start_runs(earlier_gets);
         self.park();
         ahead
     }
@@ -180,12 +180,12 @@ impl OpenGet {
 
     /// Starts as many runs as the read-ahead allows, counting the pending runs of earlier gets. If
     /// the runs reach the end of this get, returns the total read-ahead.
-    fn start_runs(&mut self, before: PendingRuns) -> Option<PendingRuns> {
+    fn start_runs(&mut self, earlier_gets: PendingRuns) -> Option<PendingRuns> {
         loop {
             let from = self.runs.back().map_or(self.rest.start, |run| run.end);
             let ahead = PendingRuns {
-                runs: before.runs + self.runs.len(),
-                bytes: before.bytes + (from - self.rest.start),
+                runs: earlier_gets.runs + self.runs.len(),
+                bytes: earlier_gets.bytes + (from - self.rest.start),
             };
             if from == self.rest.end {
                 return Some(ahead);

@@ -171,7 +171,7 @@ impl PrefetchWindows {
                 true => Urgency::Awaited,
                 false => Urgency::Early,
             };
-            let window = self.take_stripes();
+            let window = self.next_window_stripes();
             self.requested.extend(self.request(window, urgency));
         }
         let needed = self.requested.iter().filter(|it| {
@@ -181,7 +181,7 @@ impl PrefetchWindows {
         needed.map(|it| it.loaded.clone()).collect()
     }
 
-    fn take_stripes(&mut self) -> Range<u64> {
+    fn next_window_stripes(&mut self) -> Range<u64> {
         let (prefetcher, layout) = (
             &self.reading.shared.prefetcher,
             self.reading.location.placement.layout,
@@ -193,15 +193,19 @@ impl PrefetchWindows {
             .clamp(FIRST_WINDOW_BYTES, MAX_WINDOW_BYTES)
             .min(prefetcher.limit_bytes / fragments)
             .max(MIN_WINDOW_BYTES);
-        let usual = bytes.div_ceil(block_len);
+        let usual_stripes = bytes.div_ceil(block_len);
         // Add a short remainder to this window, because it is not worth a seek of its own. The
         // first window may be doubled, so that an 8 MiB part at 4+2 takes only one.
-        let longest = match self.lead_stripes {
-            0 => 2 * usual,
-            _ => usual + usual / 2,
+        let max_stripes = match self.lead_stripes {
+            0 => 2 * usual_stripes,
+            _ => usual_stripes + usual_stripes / 2,
         };
         let left = self.rest.end - self.rest.start;
-        let count = if left <= longest { left } else { usual };
+        let count = if left <= max_stripes {
+            left
+        } else {
+            usual_stripes
+        };
         self.earlier_bytes
             .fetch_add(count * block_len, Ordering::Relaxed);
         self.lead_stripes = count.div_ceil(2);

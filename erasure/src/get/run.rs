@@ -111,7 +111,7 @@ impl Run {
         begun: ResponseBegun,
     ) -> Self {
         let width = usize::from(reading.location.placement.layout.width());
-        let unknown: Vec<BlockState> = (0..width)
+        let initial_states: Vec<BlockState> = (0..width)
             .map(|index| match reading.drive(index) {
                 Some(_) => BlockState::NotRequested,
                 None => BlockState::Failed(FailureCause::Lost),
@@ -119,7 +119,7 @@ impl Run {
             .collect();
         let mut run = Self {
             first: stripes.start,
-            blocks_by_stripe: stripes.map(|_| unknown.clone()).collect(),
+            blocks_by_stripe: stripes.map(|_| initial_states.clone()).collect(),
             wanted: wanted.into_iter().collect(),
             begun,
             calls: Vec::new(),
@@ -197,7 +197,7 @@ impl Run {
     /// another run has found the fragment missing, marks them as lost without a call.
     fn request(&mut self, fragment: usize, rows: &[usize]) {
         let drive = self.reading.drive(fragment);
-        let mut open: Option<Range<usize>> = None;
+        let mut current_range: Option<Range<usize>> = None;
         for &row in rows {
             if !matches!(
                 self.blocks_by_stripe[row][fragment],
@@ -210,7 +210,7 @@ impl Run {
                 continue;
             };
             self.blocks_by_stripe[row][fragment] = BlockState::Requested;
-            open = Some(match open {
+            current_range = Some(match current_range {
                 Some(range) if range.end == row => range.start..row + 1,
                 Some(range) => {
                     self.call(fragment, drive, range);
@@ -219,7 +219,7 @@ impl Run {
                 None => row..row + 1,
             });
         }
-        if let (Some(range), Some(drive)) = (open, drive) {
+        if let (Some(range), Some(drive)) = (current_range, drive) {
             self.call(fragment, drive, range);
         }
     }
@@ -274,12 +274,12 @@ impl Run {
     /// Waits until a response arrives or a call becomes late. Call this only after [`Run::recover_blocks`]
     /// has ensured that a response is pending.
     async fn wait(&mut self) {
-        let late = |state: &BlockState| matches!(state, BlockState::Requested);
+        let is_awaited = |state: &BlockState| matches!(state, BlockState::Requested);
         let next_late = self
             .calls
             .iter()
             .flatten()
-            .filter(|call| late(&self.blocks_by_stripe[call.stripes.start][call.fragment]))
+            .filter(|call| is_awaited(&self.blocks_by_stripe[call.stripes.start][call.fragment]))
             .filter_map(|call| call.late_at)
             .min();
         tokio::select! {
@@ -418,9 +418,9 @@ impl Run {
 
     /// Sets the state of each block that a call requested, except for blocks that are already
     /// received.
-    fn set(&mut self, call: &Call, mut to: impl FnMut(usize) -> BlockState) {
+    fn set(&mut self, call: &Call, mut new_state: impl FnMut(usize) -> BlockState) {
         for row in call.stripes.clone() {
-            let new = to(row);
+            let new = new_state(row);
             let state = &mut self.blocks_by_stripe[row][call.fragment];
             if !matches!(state, BlockState::Received(_)) {
                 *state = new;
@@ -432,10 +432,10 @@ impl Run {
         usize::from(self.reading.location.placement.layout.k())
     }
 
-    fn count(&self, row: usize, which: impl Fn(&BlockState) -> bool) -> usize {
+    fn count(&self, row: usize, predicate: impl Fn(&BlockState) -> bool) -> usize {
         self.blocks_by_stripe[row]
             .iter()
-            .filter(|state| which(state))
+            .filter(|state| predicate(state))
             .count()
     }
 }

@@ -91,7 +91,7 @@ impl RunTask {
                 for loaded in windows {
                     let _aborted = loaded.await;
                 }
-                let (turn, _shares) = await_memory(&reading, &range, begun, waiter).await?;
+                let (cpu_slot, _shares) = await_memory(&reading, &range, begun, waiter).await?;
                 if let Some(spooled) = spooled {
                     let send = |part: &Block, block| {
                         drop(sender.try_send(Ok(slice_to_range(&block, part, &range))))
@@ -105,7 +105,7 @@ impl RunTask {
                         return sent;
                     }
                     reading.has_missed_cache.store(true, Ordering::Relaxed);
-                    drop(turn);
+                    drop(cpu_slot);
                 }
                 send.await
             };
@@ -160,19 +160,19 @@ async fn await_memory(
     };
     let (shared, needed) = (&reading.shared, memory_of_range(&reading.location, range));
     let limits = &shared.downloads;
-    let (pieces, turns) = match (&reading.far, speed_class) {
+    let (pieces, cpu_slots) = match (&reading.far, speed_class) {
         (Some(_), _) => (&limits.far_pieces_in_flight, None),
         (None, SpeedClass::Slow) => (&limits.slow_pieces_in_flight, Some(&limits.slow_cpu_slots)),
         (None, SpeedClass::New) => (&limits.new_pieces_in_flight, None),
         (None, _) => (&limits.pieces_in_flight, None),
     };
     let in_flight = acquire(pieces, needed, sharer, begun).await?;
-    let turn = match turns {
-        Some(turns) => Some(acquire(turns, needed, sharer, begun).await?),
+    let cpu_slot = match cpu_slots {
+        Some(cpu_slots) => Some(acquire(cpu_slots, needed, sharer, begun).await?),
         None => None,
     };
     let memory = acquire(&shared.reads, needed, sharer, begun).await?;
-    Ok((turn, Some([in_flight, memory])))
+    Ok((cpu_slot, Some([in_flight, memory])))
 }
 
 fn start_run(
@@ -214,10 +214,10 @@ pub(super) async fn read_in_place(
     begun: ResponseBegun,
 ) -> Result<Bytes, GetError> {
     if let Some(spooled) = SpooledRun::of(&reading) {
-        let mut only = Bytes::new();
-        let take = |part: &Block, block| only = slice_to_range(&block, part, range);
+        let mut result = Bytes::new();
+        let take = |part: &Block, block| result = slice_to_range(&block, part, range);
         Box::pin(spooled.read(std::slice::from_ref(part), begun, take)).await?;
-        return Ok(only);
+        return Ok(result);
     }
     let stripes = part.stripe..part.stripe + 1;
     let mut run = Run::start(reading, stripes, [wanted(part)], begun);

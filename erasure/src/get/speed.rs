@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pace_follows_the_client_and_not_the_drives() {
+    async fn the_speed_class_depends_on_the_client_and_not_on_the_drives() {
         let speed = Speed::default();
         assert_eq!(take(&speed, 30, 20).await, SpeedClass::New);
         advance(TRIAL_TIME).await;

@@ -130,12 +130,12 @@ impl SpooledRun {
     /// Queues a run behind the reader's earlier runs. Returns `None` if the get has no spool.
     pub(super) fn of(reading: &Arc<ReadState>) -> Option<Self> {
         let SpoolAccess { spool, reader } = reading.spooling.as_ref()?;
-        let (is_queued, own) = watch::channel(false);
+        let (is_queued, receiver) = watch::channel(false);
         Some(Self {
             reading: Arc::clone(reading),
             spool: Arc::clone(spool),
             reader: Arc::clone(reader),
-            previous_run: reader.last_run.lock().replace(own),
+            previous_run: reader.last_run.lock().replace(receiver),
             is_queued,
         })
     }

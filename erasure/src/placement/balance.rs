@@ -52,10 +52,10 @@ impl DriveUsage {
         }
     }
 
-    /// Creates the plan. A drive that deviates from its share by less than `least_bytes` is not
+    /// Creates the plan. A drive that deviates from its share by less than `min_deviation_bytes` is not
     /// corrected.
-    pub fn plan(self, least_bytes: u64) -> BalancePlan {
-        BalancePlan(self.0.map(|pool| pool.plan(least_bytes)))
+    pub fn plan(self, min_deviation_bytes: u64) -> BalancePlan {
+        BalancePlan(self.0.map(|pool| pool.plan(min_deviation_bytes)))
     }
 
     /// Returns the bytes of misplaced fragments, which are left to the `spread` task.

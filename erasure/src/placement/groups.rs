@@ -61,10 +61,10 @@ impl Group {
         self.0
     }
 
-    /// Returns the position in `among` whose drive ranks first.
-    pub(crate) fn choose(self, drives: &[&Drive], among: &[usize]) -> usize {
-        let rank_inputs = among.iter().map(|&at| (at, RankInput::of(drives[at])));
-        self.first(rank_inputs).map_or(among[0], |(at, _)| at)
+    /// Returns the position in `positions` whose drive ranks first.
+    pub(crate) fn choose(self, drives: &[&Drive], positions: &[usize]) -> usize {
+        let rank_inputs = positions.iter().map(|&at| (at, RankInput::of(drives[at])));
+        self.first(rank_inputs).map_or(positions[0], |(at, _)| at)
     }
 
     /// Returns the position of the best ranked drive, and its score. Scores are exponentially
@@ -78,11 +78,12 @@ impl Group {
         for (at, rank_input) in rank_inputs {
             let uniform = (mix(self.0 ^ rank_input.hash) >> 11) as f64 / (1_u64 << 53) as f64;
             // -ln(1 - x) is at least x, so most drives are ruled out without a logarithm.
-            if best.is_some_and(|(_, least)| uniform * rank_input.inverse_weight >= least) {
+            if best.is_some_and(|(_, best_score)| uniform * rank_input.inverse_weight >= best_score)
+            {
                 continue;
             }
             let score = -(1.0 - uniform).ln() * rank_input.inverse_weight;
-            if best.is_none_or(|(_, least)| score < least) {
+            if best.is_none_or(|(_, best_score)| score < best_score) {
                 best = Some((at, score));
             }
         }

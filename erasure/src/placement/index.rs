@@ -121,8 +121,8 @@ impl DriveIndex {
         };
         let mut plan = match self.of_group(group, request, &avoid) {
             Some(plan) => plan,
-            None => place_by(&self.drives, request, &avoid, &mut |drives, among| {
-                group.choose(drives, among)
+            None => place_by(&self.drives, request, &avoid, &mut |drives, positions| {
+                group.choose(drives, positions)
             })?,
         };
         // Shuffle, so that the same drives of a group do not always get the data fragments. Reads
@@ -142,36 +142,41 @@ impl DriveIndex {
     ) -> Option<Plan> {
         let wanted = usize::from(request.layout.width()) + MAX_SPARES;
         let needed_bytes = space_needed(request.layout.fragment_len(request.blob_len));
-        let first_of = |node: &Node, seen: &[usize]| {
+        let best_of_node = |node: &Node, examined: &[usize]| {
             let all = node
                 .drives
                 .iter()
                 .copied()
                 .zip(node.rank_inputs.iter().copied());
-            group.first(all.filter(|(at, _)| !seen.contains(at)))
+            group.first(all.filter(|(at, _)| !examined.contains(at)))
         };
-        let mut firsts: Vec<_> = self.nodes.iter().map(|it| first_of(it, &[])).collect();
-        let (mut zone_counts, mut node_counts) =
-            (vec![0_usize; self.zones], vec![0_usize; firsts.len()]);
-        let (mut seen, mut picked) = (Vec::with_capacity(wanted), Vec::with_capacity(wanted));
+        let mut best_per_node: Vec<_> = self.nodes.iter().map(|it| best_of_node(it, &[])).collect();
+        let (mut zone_counts, mut node_counts) = (
+            vec![0_usize; self.zones],
+            vec![0_usize; best_per_node.len()],
+        );
+        let (mut examined, mut picked) = (Vec::with_capacity(wanted), Vec::with_capacity(wanted));
         while picked.len() < wanted {
-            let ranks = firsts.iter().enumerate().filter_map(|(node, first)| {
-                let (at, score) = (*first)?;
-                let load = (zone_counts[self.nodes[node].zone], node_counts[node]);
-                // The bit patterns of positive floats sort in the order of their values.
-                Some((load, score.abs().to_bits(), node, at))
-            });
+            let ranks = best_per_node
+                .iter()
+                .enumerate()
+                .filter_map(|(node, first)| {
+                    let (at, score) = (*first)?;
+                    let load = (zone_counts[self.nodes[node].zone], node_counts[node]);
+                    // The bit patterns of positive floats sort in the order of their values.
+                    Some((load, score.abs().to_bits(), node, at))
+                });
             let Some((_, _, node, at)) = ranks.min() else {
                 break;
             };
-            seen.push(at);
-            firsts[node] = first_of(&self.nodes[node], &seen);
+            examined.push(at);
+            best_per_node[node] = best_of_node(&self.nodes[node], &examined);
             let drive = &self.drives[at];
             if drive.free_bytes >= needed_bytes && !avoid(drive.id) {
                 node_counts[node] += 1;
                 zone_counts[self.nodes[node].zone] += 1;
                 picked.push(drive.clone());
-            } else if seen.len() - picked.len() > MAX_REJECTED_DRAWS {
+            } else if examined.len() - picked.len() > MAX_REJECTED_DRAWS {
                 return None;
             }
         }
@@ -249,10 +254,14 @@ impl<'a> DrawState<'a> {
     fn draw(&self, missing: usize, rng: &mut impl Rng) -> Option<(usize, usize)> {
         let zone_of = |node: usize| self.index.nodes[node].zone;
         let load = |node: usize| (self.zone_counts[zone_of(node)], self.node_counts[node]);
-        let open = (0..self.weights.len()).filter(|&node| self.weights[node] > 0);
-        let least = open.clone().map(load).min()?;
-        let nodes_in = |zone: usize| open.clone().filter(move |&node| zone_of(node) == zone);
-        let best_in = |zone: usize| nodes_in(zone).filter(move |&node| load(node) == least);
+        let available_nodes = (0..self.weights.len()).filter(|&node| self.weights[node] > 0);
+        let min_load = available_nodes.clone().map(load).min()?;
+        let nodes_in = |zone: usize| {
+            available_nodes
+                .clone()
+                .filter(move |&node| zone_of(node) == zone)
+        };
+        let best_in = |zone: usize| nodes_in(zone).filter(move |&node| load(node) == min_load);
         let weight_of = |zone: usize| best_in(zone).map(|node| self.weights[node]).sum::<u64>();
 
         let zones = (0..self.index.zones).map(|zone| (zone, weight_of(zone)));

@@ -151,12 +151,12 @@ impl Sites {
         // node there gets more fragments than any node has now. Allow up to `m` fragments on a
         // node, because the blob then still survives that node's loss. Keep these moves only if the
         // blob then survives the loss of any zone.
-        let spares = usize::from(layout.width() - layout.k());
+        let parity_count = usize::from(layout.width() - layout.k());
         let safe_moves = moves.len();
-        while let Some(next_move) = distribution.next_move(spares, &mut rng) {
+        while let Some(next_move) = distribution.next_move(parity_count, &mut rng) {
             moves.push(next_move);
         }
-        if distribution.most_in_one_zone() > spares {
+        if distribution.most_in_one_zone() > parity_count {
             moves.truncate(safe_moves);
         }
         moves
@@ -225,7 +225,7 @@ impl<'a> BlobDistribution<'a> {
             region: placement.region.clone(),
             class: pool_sites.sites[0].drive.class.clone(),
         };
-        let takes = |site: &Site| pool.can_write(&site.drive, needed_bytes);
+        let has_space = |site: &Site| pool.can_write(&site.drive, needed_bytes);
         let is_taken = |at: usize| {
             distribution
                 .fragments
@@ -233,7 +233,7 @@ impl<'a> BlobDistribution<'a> {
                 .any(|fragment| fragment.1 == at)
         };
         distribution.free = (0..pool_sites.sites.len())
-            .filter(|&at| takes(&pool_sites.sites[at]) && !is_taken(at))
+            .filter(|&at| has_space(&pool_sites.sites[at]) && !is_taken(at))
             .collect();
         // Repair will put fragments that have no drive on the best drives, so reserve those drives.
         for _ in 0..unplaced {
@@ -269,41 +269,44 @@ impl<'a> BlobDistribution<'a> {
     /// Returns whether the blob is spread optimally, whichever drives are available. This is the
     /// common case in a large cluster.
     fn is_even(&self) -> bool {
-        let least = self.zone_counts.iter().copied().min().unwrap_or_default();
-        self.most_in_one_zone() < least + 2 && self.node_counts.iter().all(|count| *count < 2)
+        let min_in_one_zone = self.zone_counts.iter().copied().min().unwrap_or_default();
+        self.most_in_one_zone() < min_in_one_zone + 2
+            && self.node_counts.iter().all(|count| *count < 2)
     }
 
     /// Returns whether moving a fragment from `from` to `to` improves the spread. A move between
     /// zones may bring the target node up to `node_limit` fragments, even if the source node has
     /// fewer.
     fn is_better(&self, from: usize, to: usize, node_limit: usize) -> bool {
-        let ((zone_has, node_has), (zone_gets, node_gets)) = (self.load(from), self.load(to));
+        let ((source_zone_load, source_node_load), (target_zone_load, target_node_load)) =
+            (self.load(from), self.load(to));
         if self.sites_of_class.sites[from].zone == self.sites_of_class.sites[to].zone {
-            return node_gets + 1 < node_has;
+            return target_node_load + 1 < source_node_load;
         }
-        zone_gets + 1 < zone_has && node_gets < node_has.max(node_limit)
+        target_zone_load + 1 < source_zone_load
+            && target_node_load < source_node_load.max(node_limit)
     }
 
     /// Chooses the next move off a drive of another class. The target is in the zone and node with
     /// the fewest fragments.
     fn next_wrong_class_move(&mut self, rng: &mut StdRng) -> Option<FragmentMove> {
         let (index, from) = self.wrong_class.pop()?;
-        let least = self.free.iter().map(|&to| self.load(to)).min()?;
+        let min_load = self.free.iter().map(|&to| self.load(to)).min()?;
         let best_targets: Vec<usize> = (0..self.free.len())
-            .filter(|&at| self.load(self.free[at]) == least)
+            .filter(|&at| self.load(self.free[at]) == min_load)
             .collect();
         let to = self.take(&best_targets, rng);
         Some(FragmentMove { index, from, to })
     }
 
-    /// Assigns a fragment to one drive of `free`, chosen from the positions in `among`.
-    fn take(&mut self, among: &[usize], rng: &mut StdRng) -> DriveId {
+    /// Assigns a fragment to one drive of `free`, chosen from the positions in `positions`.
+    fn take(&mut self, positions: &[usize], rng: &mut StdRng) -> DriveId {
         let sites = &self.sites_of_class.sites;
         let drives: Vec<&Drive> = self.free.iter().map(|&at| &sites[at].drive).collect();
-        let among = &prefer_undamaged(&drives, among.to_vec());
+        let positions = &prefer_undamaged(&drives, positions.to_vec());
         let chosen = match self.group {
-            Some(group) => group.choose(&drives, among),
-            None => weighted(&drives, among, rng),
+            Some(group) => group.choose(&drives, positions),
+            None => weighted(&drives, positions, rng),
         };
         let to = self.free.swap_remove(chosen);
         self.count(to);
@@ -315,23 +318,23 @@ impl<'a> BlobDistribution<'a> {
         // Move from the most loaded location to the least loaded, so that no fragment moves twice.
         // Break ties randomly, so that evenly filled drives stay even.
         let candidates: Vec<(usize, _, _)> = (0..self.fragments.len())
-            .filter_map(|which| {
-                let from = self.fragments[which].1;
+            .filter_map(|fragment_position| {
+                let from = self.fragments[fragment_position].1;
                 let better = self
                     .free
                     .iter()
                     .filter(|&&to| self.is_better(from, to, node_limit));
-                let least = better.map(|&to| self.load(to)).min()?;
-                Some((which, self.load(from), least))
+                let min_target_load = better.map(|&to| self.load(to)).min()?;
+                Some((fragment_position, self.load(from), min_target_load))
             })
             .collect();
         let rank = |candidate: &(usize, _, _)| (candidate.1, Reverse(candidate.2));
         let first = candidates.iter().map(rank).max()?;
-        let (which, _, best) = *candidates
+        let (fragment_position, _, best) = *candidates
             .iter()
             .filter(|candidate| rank(candidate) == first)
             .choose(rng)?;
-        let (index, from) = self.fragments[which];
+        let (index, from) = self.fragments[fragment_position];
         let best_targets: Vec<usize> = (0..self.free.len())
             .filter(|&at| {
                 let to = self.free[at];
@@ -339,7 +342,7 @@ impl<'a> BlobDistribution<'a> {
             })
             .collect();
         let to = self.take(&best_targets, rng);
-        self.fragments.swap_remove(which);
+        self.fragments.swap_remove(fragment_position);
         let site = &self.sites_of_class.sites[from];
         self.zone_counts[site.zone] -= 1;
         self.node_counts[site.node] -= 1;

@@ -33,16 +33,16 @@ impl Plan {
             let Some(old) = self.chosen[index].take_if(|it| is_unwanted(it)) else {
                 continue;
             };
-            let among = self.best_substitutes(&old, &free);
-            if among.is_empty() {
+            let best_positions = self.best_substitutes(&old, &free);
+            if best_positions.is_empty() {
                 self.chosen[index] = Some(old);
                 continue;
             }
             let at = match group {
-                Some(group) => group.choose(&free, &among),
+                Some(group) => group.choose(&free, &best_positions),
                 None => {
                     let mut rng = rng.lock();
-                    weighted(&free, &among, &mut *rng)
+                    weighted(&free, &best_positions, &mut *rng)
                 }
             };
             let new = free.swap_remove(at);
@@ -59,9 +59,9 @@ impl Plan {
         let (in_zone, on_node) = self.domain_load(old);
         let loads: Vec<_> = free.iter().map(|it| self.domain_load(it)).collect();
         let allowed = loads.iter().filter(|it| it.0 <= in_zone && it.1 <= on_node);
-        let least = allowed.min();
+        let min_load = allowed.min();
         (0..free.len())
-            .filter(|&at| Some(&loads[at]) == least)
+            .filter(|&at| Some(&loads[at]) == min_load)
             .collect()
     }
 

@@ -87,16 +87,16 @@ pub(crate) struct WriteRule {
     domains: Vec<Option<Domain>>,
 }
 
-/// Returns the number of fragments that must be durable: `wanted` if it is set, or else the
+/// Returns the number of fragments that must be durable: `policy_quorum` if it is set, or else the
 /// layout's default. It is at least `k + 1` if there is parity, and at most the number of
 /// fragments.
-pub(crate) fn write_quorum(layout: Layout, wanted: Option<u8>) -> u8 {
+pub(crate) fn write_quorum(layout: Layout, policy_quorum: Option<u8>) -> u8 {
     if mutant::active(Mutant::AckAtK) {
         return layout.k();
     }
-    let least = layout.k() + u8::from(layout.m() > 0);
-    wanted.map_or(layout.write_quorum(), |quorum| {
-        quorum.clamp(least, layout.width())
+    let min_quorum = layout.k() + u8::from(layout.m() > 0);
+    policy_quorum.map_or(layout.write_quorum(), |quorum| {
+        quorum.clamp(min_quorum, layout.width())
     })
 }
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn drives_need_only_the_quorum() {
+    fn drive_protection_needs_only_the_quorum() {
         let zones = ["a"; 6];
         let rule = rule("4+2", FailureDomain::Drive, &zones);
         assert!(!rule.is_met_by(first(4)));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_may_ask_for_more_but_never_for_k() {
+    fn a_policy_quorum_is_clamped_between_k_plus_one_and_the_width() {
         let layout: Layout = "8+4".parse().unwrap();
         assert_eq!(write_quorum(layout, None), 10);
         assert_eq!(write_quorum(layout, Some(12)), 12);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_in_one_zone_do_not_protect_it() {
+    fn copies_in_one_zone_do_not_meet_zone_protection() {
         assert!(!rule("copies:3", FailureDomain::Zone, &["a"; 3]).is_met_by(first(3)));
         let two = rule("copies:3", FailureDomain::Zone, &["a", "a", "b"]);
         assert!(!two.is_met_by(first(2)));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn without_parity_all_of_k_is_the_rule() {
+    fn without_parity_all_k_fragments_must_be_durable() {
         let rule = rule("4+0", FailureDomain::Drive, &["a"; 4]);
         assert!(!rule.is_met_by(first(3)));
         assert!(rule.is_met_by(first(4)));

@@ -64,7 +64,7 @@ impl Blobs {
                 return Err(failed(spec, PutError::Empty));
             }
             let plan = self.plan_with_refresh(spec).await;
-            plans.push(plan.map_err(|few| failed(spec, few.into()))?);
+            plans.push(plan.map_err(|too_few_drives| failed(spec, too_few_drives.into()))?);
         }
         let memory = specs
             .iter()
@@ -134,7 +134,7 @@ fn combine_results<E>(
             }
             Err(PutError::Empty) => PutError::Empty,
             Err(PutError::Layout(error)) => PutError::Layout(error),
-            Err(PutError::TooFewDrives(few)) => PutError::TooFewDrives(few),
+            Err(PutError::TooFewDrives(too_few_drives)) => PutError::TooFewDrives(too_few_drives),
             Err(PutError::Quorum(lost)) => PutError::Quorum(lost),
             Err(PutError::Busy(busy)) => PutError::Busy(busy),
         };

@@ -459,9 +459,9 @@ impl<'a> BlobWrite<'a> {
         self.fragments_where(|fragment| !matches!(fragment, Fragment::Lost { .. }))
     }
 
-    fn fragments_where(&self, which: impl Fn(&Fragment) -> bool) -> FragmentSet {
+    fn fragments_where(&self, predicate: impl Fn(&Fragment) -> bool) -> FragmentSet {
         (0..self.fragments.len())
-            .filter(|&index| which(&self.fragments[index]))
+            .filter(|&index| predicate(&self.fragments[index]))
             .collect()
     }
 

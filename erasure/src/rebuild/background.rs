@@ -48,7 +48,7 @@ pub(crate) struct Runs<'a> {
     location: &'a BlobLocation,
     reads: Reads,
     remaining_stripes: Range<u64>,
-    _short: Share,
+    _short_run_memory: Share,
     /// The spare memory borrowed for the current run.
     spare: Option<Share>,
 }
@@ -67,7 +67,7 @@ impl<'a> Runs<'a> {
             location,
             reads,
             remaining_stripes: 0..layout.stripes(location.len),
-            _short: blobs.shared.reads.acquire(memory, blobs.sharer).await?,
+            _short_run_memory: blobs.shared.reads.acquire(memory, blobs.sharer).await?,
             spare: None,
         })
     }

@@ -18,7 +18,7 @@ use crate::placement::{Group, Order, pick, space_needed, weighted};
 use crate::rebuild::background::{Reads, Runs};
 
 /// Timeout for reading one run (a range of consecutive blocks) from a drive.
-const DEADLINE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of verifying one fragment on a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,21 +134,22 @@ impl Blobs {
         let pool_drives = drives.iter().filter(|drive| pool.admits(drive)).count();
         let group = Group::of_set(pool_drives, placement.drives.iter().flatten().copied());
         let needed_bytes = space_needed(placement.layout.fragment_len(location.len));
-        let is_here = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
+        let holds_fragment = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
         let is_allowed = |drive: &&Drive| !excluded.contains(&drive.id);
         // A fragment on a drive in `excluded` is leaving, so it does not count toward its zone.
-        let staying_drives = drives.iter().filter(is_here).filter(is_allowed);
-        let free = drives.iter().filter(|drive| {
-            pool.can_write(drive, needed_bytes) && !is_here(drive) && is_allowed(drive)
+        let staying_drives = drives.iter().filter(holds_fragment).filter(is_allowed);
+        let eligible_drives = drives.iter().filter(|drive| {
+            pool.can_write(drive, needed_bytes) && !holds_fragment(drive) && is_allowed(drive)
         });
-        let (staying_drives, free): (Vec<_>, Vec<_>) = (staying_drives.collect(), free.collect());
+        let (staying_drives, eligible_drives): (Vec<_>, Vec<_>) =
+            (staying_drives.collect(), eligible_drives.collect());
         let mut rng = self.shared.rng.lock();
-        let mut choose = |drives: &[&Drive], among: &[usize]| match group {
-            Some(group) => group.choose(drives, among),
-            None => weighted(drives, among, &mut *rng),
+        let mut choose = |drives: &[&Drive], candidate_indices: &[usize]| match group {
+            Some(group) => group.choose(drives, candidate_indices),
+            None => weighted(drives, candidate_indices, &mut *rng),
         };
         let mut picked = pick(
-            &free,
+            &eligible_drives,
             &staying_drives,
             indices.len(),
             Order::ByZone,
@@ -156,22 +157,26 @@ impl Blobs {
         );
         // Balancing by zone may put more than `m` fragments on one node. Balance by node instead if
         // that avoids it.
-        let crowds_a_node = |picked: &[&Drive]| {
+        let overloads_a_node = |picked: &[&Drive]| {
             picked.iter().any(|new| {
                 let all = staying_drives.iter().chain(picked);
-                let beside = all.filter(|it| it.node == new.node && it.zone == new.zone);
-                beside.count() > usize::from(placement.layout.m())
+                let on_same_node = all.filter(|it| it.node == new.node && it.zone == new.zone);
+                on_same_node.count() > usize::from(placement.layout.m())
             })
         };
-        if crowds_a_node(&picked) && free.iter().any(|it| it.node != free[0].node) {
+        if overloads_a_node(&picked)
+            && eligible_drives
+                .iter()
+                .any(|it| it.node != eligible_drives[0].node)
+        {
             let by_node = pick(
-                &free,
+                &eligible_drives,
                 &staying_drives,
                 indices.len(),
                 Order::ByNode,
                 &mut choose,
             );
-            if !crowds_a_node(&by_node) {
+            if !overloads_a_node(&by_node) {
                 picked = by_node;
             }
         }
@@ -184,11 +189,11 @@ async fn with_timeout<T>(
     drive: DriveId,
     read: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, FragmentCheck> {
-    match timeout(DEADLINE, read).await {
+    match timeout(READ_TIMEOUT, read).await {
         Ok(read) => read.map_err(|error| check_from_error(&error)),
         Err(_) => Err(FragmentCheck::Unreadable(format!(
             "drive {drive} did not respond within {} s",
-            DEADLINE.as_secs()
+            READ_TIMEOUT.as_secs()
         ))),
     }
 }

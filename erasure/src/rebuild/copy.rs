@@ -37,14 +37,14 @@ impl Blobs {
     ) -> Result<RebuildOutcome, CopyError> {
         location.check().map_err(RebuildError::from)?;
         check_targets(location, &[(index, to)])?;
-        let at = usize::from(index.0);
-        let header = location.header(at);
+        let fragment_index = usize::from(index.0);
+        let header = location.header(fragment_index);
         let runs = Runs::reserve(self, location, Reads::OneFragment).await;
         let mut runs = runs.map_err(RebuildError::from)?;
         let mut target = Target {
-            index: at,
+            index: fragment_index,
             drive: to,
-            state: self.open(location, at, to).await,
+            state: self.open(location, fragment_index, to).await,
         };
         while target.is_open()
             && let Some(run) = runs.next_long()

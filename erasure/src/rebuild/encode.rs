@@ -32,7 +32,7 @@ impl Blobs {
         let memory = memory_needed(layout, len);
         let _share = self.shared.writes.acquire(memory, self.sharer).await?;
         let region = from.placement.region.clone();
-        let elsewhere = |error: BodyError<GetError>| RebuildError::Elsewhere {
+        let source_error = |error: BodyError<GetError>| RebuildError::Elsewhere {
             region: region.to_string(),
             reason: match error {
                 BodyError::Body(error) => error.to_string(),
@@ -40,17 +40,17 @@ impl Blobs {
             },
         };
 
-        let mut open = self.open_all(location, targets).await;
+        let mut open_targets = self.open_all(location, targets).await;
         let body = pin!(self.get(from, 0..len));
         let mut body = StripeReader::new(body, layout, len);
-        while open.iter().any(Target::is_open)
-            && let Some(data) = body.next().await.map_err(elsewhere)?
+        while open_targets.iter().any(Target::is_open)
+            && let Some(data) = body.next().await.map_err(source_error)?
         {
             let blocks = self.shared.coder.encode(layout, data).await;
-            for target in &mut open {
+            for target in &mut open_targets {
                 target.write(blocks[target.index].clone()).await;
             }
         }
-        Ok(self.commit_all(location, open).await)
+        Ok(self.commit_all(location, open_targets).await)
     }
 }

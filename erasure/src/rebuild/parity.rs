@@ -42,18 +42,18 @@ impl Blobs {
             return ParityCheck::Incomplete(malformed.to_string());
         }
         let layout = location.placement.layout;
-        let (stripes, at_once) = (layout.stripes(location.len), run_stripes(layout));
-        let run = 0..stripes.min(at_once);
+        let (stripes, stripes_per_run) = (layout.stripes(location.len), run_stripes(layout));
+        let run = 0..stripes.min(stripes_per_run);
         // Memory for the parity of a run in addition to its data.
-        let needed = memory_needed(layout, location.len, &run) * u64::from(layout.width())
+        let memory_bytes = memory_needed(layout, location.len, &run) * u64::from(layout.width())
             / u64::from(layout.k());
-        let _share = match self.shared.reads.acquire(needed, self.sharer).await {
+        let _share = match self.shared.reads.acquire(memory_bytes, self.sharer).await {
             Ok(share) => share,
             Err(busy) => return ParityCheck::Incomplete(busy.to_string()),
         };
         let mut first = 0;
         while first < stripes {
-            let count = at_once.min(stripes - first);
+            let count = stripes_per_run.min(stripes - first);
             let fragments = match self.read_stripes(location, first, count).await {
                 Ok(fragments) => fragments,
                 Err(reason) => return ParityCheck::Incomplete(reason),

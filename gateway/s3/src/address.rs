@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_belongs_to_the_lowest_domain_of_either_kind() {
+    fn most_specific_of_s3_and_website_domains_applies() {
         let addressing = Addressing::new(["s3.example.org".to_owned()]);
         let websites = ["example.org", "web.s3.example.org"].map(str::to_owned);
         for (host, bucket) in [
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_refused() {
+    fn invalid_buckets_and_keys_are_rejected() {
         let long = format!("/buc/{}", "k".repeat(1025));
         for (path, code) in [
             ("/BUC/k", ErrorCode::InvalidBucketName),
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_control_api_is_no_object() {
+    fn control_api_requests_are_rejected() {
         let uri = "/v20180820/tags/arn%3Aaws%3As3%3A%3A%3Abuc";
         let of = |account: Option<&str>| {
             let mut request = http::Request::get(uri).header(HOST, "123456789012.s3.example.com");

@@ -71,8 +71,8 @@ impl Preflight {
         let (rule, matched) = configuration
             .find(origin, self.method, &self.headers)
             .ok_or_else(|| not_allowed(self.method, target))?;
-        let mut response = self.allow_headers();
-        allow(response.headers_mut(), rule, matched, &self.origin);
+        let mut response = self.response_allowing_requested_headers();
+        insert_rule_headers(response.headers_mut(), rule, matched, &self.origin);
         Ok(response)
     }
 
@@ -83,7 +83,7 @@ impl Preflight {
 
     /// Returns a response that allows the request from any origin.
     pub fn allow_any_origin(&self, cookies: Cookies) -> Response<ResponseBody> {
-        let mut response = self.allow_headers();
+        let mut response = self.response_allowing_requested_headers();
         let headers = response.headers_mut();
         headers.insert(
             ACCESS_CONTROL_ALLOW_METHODS,
@@ -93,12 +93,12 @@ impl Preflight {
         response
     }
 
-    fn allow_headers(&self) -> Response<ResponseBody> {
+    fn response_allowing_requested_headers(&self) -> Response<ResponseBody> {
         let mut response = response::bare(StatusCode::OK);
         let headers = response.headers_mut();
         if !self.headers.is_empty() {
             let names = self.headers.iter().map(HeaderName::as_str);
-            put(headers, ACCESS_CONTROL_ALLOW_HEADERS, names);
+            insert_list(headers, ACCESS_CONTROL_ALLOW_HEADERS, names);
         }
         response
     }
@@ -116,7 +116,7 @@ pub enum Cookies {
 /// Lets a page of any origin read a response and all its `headers`.
 pub fn expose_to_any_origin(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies) {
     let names: Vec<HeaderName> = headers.keys().cloned().collect();
-    put(
+    insert_list(
         headers,
         ACCESS_CONTROL_EXPOSE_HEADERS,
         names.iter().map(HeaderName::as_str),
@@ -155,27 +155,32 @@ pub fn add_rule_headers(
 ) {
     let text = origin.to_str().unwrap_or_default();
     match configuration.find(text, method, &[]) {
-        Some((rule, matched)) => allow(response.headers_mut(), rule, matched, origin),
+        Some((rule, matched)) => insert_rule_headers(response.headers_mut(), rule, matched, origin),
         // Caches must know that another origin may get a different response.
         None => vary(response.headers_mut()),
     }
 }
 
-fn allow(headers: &mut HeaderMap, rule: &CorsRule, matched: OriginMatch, origin: &HeaderValue) {
-    let shown = match matched {
+fn insert_rule_headers(
+    headers: &mut HeaderMap,
+    rule: &CorsRule,
+    matched: OriginMatch,
+    origin: &HeaderValue,
+) {
+    let allowed_origin = match matched {
         OriginMatch::Any => HeaderValue::from_static("*"),
         OriginMatch::Pattern | OriginMatch::Exact => origin.clone(),
     };
-    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, shown);
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed_origin);
     if matched == OriginMatch::Exact {
         let yes = HeaderValue::from_static("true");
         headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, yes);
     }
     let methods = rule.methods.iter().map(|method| method.as_str());
-    put(headers, ACCESS_CONTROL_ALLOW_METHODS, methods);
+    insert_list(headers, ACCESS_CONTROL_ALLOW_METHODS, methods);
     if !rule.expose.is_empty() {
         let names = rule.expose.iter().map(String::as_str);
-        put(headers, ACCESS_CONTROL_EXPOSE_HEADERS, names);
+        insert_list(headers, ACCESS_CONTROL_EXPOSE_HEADERS, names);
     }
     if let Some(seconds) = rule.max_age_seconds {
         headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(seconds));
@@ -194,7 +199,11 @@ pub fn vary(headers: &mut HeaderMap) {
 }
 
 /// Sets a header to a list of names, which were validated when the rule was stored.
-fn put<'n>(headers: &mut HeaderMap, header: HeaderName, names: impl Iterator<Item = &'n str>) {
+fn insert_list<'n>(
+    headers: &mut HeaderMap,
+    header: HeaderName,
+    names: impl Iterator<Item = &'n str>,
+) {
     let list: Vec<&str> = names.collect();
     if let Ok(value) = HeaderValue::from_bytes(list.join(", ").as_bytes()) {
         headers.insert(header, value);

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_leads_back_to_its_position() {
+    fn token_round_trips_its_position() {
         for at in [&b""[..], b"a/b", "é\0🦀".as_bytes()] {
             assert_eq!(position(&token(at)).unwrap().0, at);
         }

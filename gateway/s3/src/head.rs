@@ -47,8 +47,8 @@ impl Headers {
         for (name, value) in query.iter() {
             let name = name.to_ascii_lowercase();
             let is_amz_header = name.starts_with("x-amz-") && !is_not_hoisted(&name, value);
-            let counts = is_amz_header || (is_presigned && is_hoisted(&name));
-            if !counts {
+            let is_header = is_amz_header || (is_presigned && is_hoisted(&name));
+            if !is_header {
                 continue;
             }
             // For content headers, a real header overrides the query, because browsers extend the
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_whose_feature_is_not_built_is_never_a_fake_success() {
+    fn headers_of_unsupported_features_get_not_implemented() {
         for (name, value) in [
             ("x-amz-copy-source-server-side-encryption", "AES256"),
             ("x-amz-mfa", "serial 1"),
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn what_asks_for_nothing_more_passes() {
+    fn supported_and_harmless_headers_are_accepted() {
         for (name, value) in [
             ("x-amz-acl", "private"),
             ("x-amz-acl", "bucket-owner-full-control"),
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_in_the_query_count() {
+    fn hoisted_query_parameters_become_headers() {
         let uri = "/b/k?X-Amz-Meta-A=1&x-amz-storage-class=cold&X-Amz-Signature=s\
                    &x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32";
         let headers = headers(uri, &[("x-amz-meta-b", "2")]).unwrap();
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_given_twice_must_say_the_same() {
+    fn repeated_header_must_have_equal_values() {
         let same = headers(
             "/",
             &[("x-amz-storage-class", "a"), ("x-amz-storage-class", "a")],

@@ -22,7 +22,7 @@ use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::OperationKind;
 
 use super::needs::{self, Need, Scope};
-use super::{Object, is_own, uses_acls};
+use super::{Object, caller_account_owns, uses_acls};
 use crate::request::Request;
 
 /// The authorization of one request on one resource. It also supplies the values of the policies'
@@ -42,7 +42,7 @@ pub(super) struct Check<'a> {
     /// The scope of the action that is being evaluated.
     pub(super) scope: Cell<Scope>,
     /// Whether a condition needed the request's XML document before that was read.
-    pub(super) lacked_document: Cell<bool>,
+    pub(super) needed_unread_document: Cell<bool>,
     /// Whether an action passed only provisionally, so that a later check must make the final
     /// decision.
     pub(super) is_provisional: Cell<bool>,
@@ -78,7 +78,7 @@ pub(super) fn denial(request: &Request, decision: &Decision<'_>) -> S3Error {
     )
 }
 
-const BACKUP_GUARD: &str =
+const BACKUP_REFUSAL: &str =
     "the object is a metadata backup, which only unlimited root keys of the first account can read";
 
 impl<'a> Check<'a> {
@@ -102,7 +102,7 @@ impl<'a> Check<'a> {
                 (None, _) => arn::bucket("*"),
             },
             scope: Cell::new(Scope::Bucket),
-            lacked_document: Cell::new(false),
+            needed_unread_document: Cell::new(false),
             is_provisional: Cell::new(false),
             source_ip: OnceCell::new(),
         }
@@ -112,7 +112,7 @@ impl<'a> Check<'a> {
         let name = object.bucket.bucket.name.as_str();
         Self::new(request, Some(name), Some(object.key), object.version_id)
             .in_bucket(object.bucket)
-            .at(object.point)
+            .at_point(object.point)
     }
 
     /// Creates the check for listing the object's bucket with the object's key as the prefix.
@@ -130,12 +130,12 @@ impl<'a> Check<'a> {
         self
     }
 
-    pub(super) const fn at(mut self, point: Option<&'a Point>) -> Self {
+    pub(super) const fn at_point(mut self, point: Option<&'a Point>) -> Self {
         self.point = point;
         self
     }
 
-    pub(super) const fn on(mut self, stored: VersionLookup<'a>) -> Self {
+    pub(super) const fn with_stored_version(mut self, stored: VersionLookup<'a>) -> Self {
         self.stored = stored;
         self
     }
@@ -144,8 +144,8 @@ impl<'a> Check<'a> {
         &self.resource
     }
 
-    pub(super) const fn lacked_document(&self) -> bool {
-        self.lacked_document.get()
+    pub(super) const fn needed_unread_document(&self) -> bool {
+        self.needed_unread_document.get()
     }
 
     /// Requires all actions of an operation.
@@ -171,7 +171,7 @@ impl<'a> Check<'a> {
     pub(super) fn would_allow(&self, need: Need) -> bool {
         let allows = |need: Need| {
             self.decide(need, &self.resource, |it| self.passes(it.outcome))
-                && self.guard(need.action, need.scope).is_none()
+                && self.backup_refusal(need.action, need.scope).is_none()
         };
         allows(need) && (self.point.is_none() || allows(need.on_past_state()))
     }
@@ -189,7 +189,7 @@ impl<'a> Check<'a> {
             if decision.outcome == Outcome::DependsOnObject {
                 self.is_provisional.set(true);
             }
-            match self.guard(need.action, need.scope) {
+            match self.backup_refusal(need.action, need.scope) {
                 Some(reason) => {
                     trail.refusal(need.action, resource, reason.to_owned());
                     Err(refusal(decision.client_message(), reason.to_owned()))
@@ -226,7 +226,7 @@ impl<'a> Check<'a> {
 
     /// Returns the reason if the action is refused regardless of policies and ACLs. Such a refusal
     /// protects metadata backups, which contain all secrets.
-    pub(super) fn guard(&self, action: &str, scope: Scope) -> Option<&'static str> {
+    pub(super) fn backup_refusal(&self, action: &str, scope: Scope) -> Option<&'static str> {
         // With this scope, `s3:GetObject` is needed only for a write's ETag condition, which reads
         // no content. Limited keys (root keys with a policy, from `holdfast admin key create`) must
         // remain able to send such writes.
@@ -242,7 +242,7 @@ impl<'a> Check<'a> {
                 .request
                 .identity()
                 .is_some_and(Identity::is_cluster_root);
-        is_guarded.then_some(BACKUP_GUARD)
+        is_guarded.then_some(BACKUP_REFUSAL)
     }
 
     /// Evaluates one action and passes the decision to `then`.
@@ -259,7 +259,7 @@ impl<'a> Check<'a> {
         };
         let is_access_known =
             need.scope != Scope::Version || !matches!(self.stored, VersionLookup::Unread);
-        let private = self
+        let default_access = self
             .bucket
             .filter(|bucket| is_access_known && stored.is_none() && uses_acls(bucket))
             .map(|bucket| ObjectAccess::private(bucket.access.owner.clone()));
@@ -268,7 +268,7 @@ impl<'a> Check<'a> {
             action: need.action,
             resource,
             bucket: self.bucket.map(|it| &it.access),
-            object: stored.or(private.as_ref()),
+            object: stored.or(default_access.as_ref()),
             conditions: self,
         };
         then(match need.scope {
@@ -286,12 +286,12 @@ impl<'a> Check<'a> {
             .strip_prefix(arn::S3_PREFIX)
             .unwrap_or_default();
         let may_be_allowed = match (caller.and_then(Identity::legacy_key_policy), self.bucket) {
-            (Some(limit), _) => limit.allows_some_objects(need.action, name),
+            (Some(key_policy), _) => key_policy.allows_some_objects(need.action, name),
             (None, Some(bucket)) => {
                 let has_rights = caller.is_some_and(|it| it.is_root() || !it.policies.is_empty());
                 bucket.access.policy.is_some()
                     || uses_acls(bucket)
-                    || (has_rights && is_own(self.request, bucket))
+                    || (has_rights && caller_account_owns(self.request, bucket))
             }
             (None, None) => false,
         };

@@ -31,7 +31,7 @@ use http::header::{AUTHORIZATION, IF_NONE_MATCH, REFERER, USER_AGENT};
 
 use super::check::{Check, VersionLookup};
 use super::facts::{Document, Facts, UNREADABLE};
-use super::needs::{Scope, names_path};
+use super::needs::{Scope, has_history_path};
 use crate::kms::KmsKeyName;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -62,9 +62,9 @@ impl Check<'_> {
         if let (Some(prefix), "s3:prefix") = (self.prefix, key) {
             return Some(prefix).into();
         }
-        match self.facts().assumed.get(key) {
+        match self.facts().condition_overrides.get(key) {
             Lookup::Absent => {}
-            assumed => return assumed,
+            overridden => return overridden,
         }
         if let Some(tag) = key.strip_prefix("s3:existingobjecttag/") {
             return self.existing_tag(tag);
@@ -72,13 +72,13 @@ impl Check<'_> {
         if let Some(tag) = self.bucket.and_then(|it| Lookup::bucket_tag(&it.tags, key)) {
             return tag;
         }
-        if let Some(value) = self.staged_write_key(key) {
+        if let Some(value) = self.staged_write_value(key) {
             return value;
         }
         if is_new_object_key(key) {
-            return self.new_object_key(key);
+            return self.new_object_value(key);
         }
-        self.request_key(key)
+        self.request_value(key)
     }
 
     const fn facts(&self) -> &Facts {
@@ -90,20 +90,20 @@ impl Check<'_> {
     }
 
     /// Returns the value of the header that a condition key such as `s3:x-amz-acl` is named after.
-    fn header_of(&self, key: &str) -> Lookup<'_> {
+    fn header_for_key(&self, key: &str) -> Lookup<'_> {
         let name = key.strip_prefix("s3:").and_then(|name| name.parse().ok());
         name.map_or(Lookup::Absent, |name| self.header(name))
     }
 
-    fn request_key(&self, key: &str) -> Lookup<'_> {
+    fn request_value(&self, key: &str) -> Lookup<'_> {
         let (request, facts) = (self.request, self.facts());
         let operation = facts.operation();
-        let lists = matches!(
+        let is_listing = matches!(
             operation,
             Op::ListObjects | Op::ListObjectsV2 | Op::ListObjectVersions | Op::ListMultipartUploads
         );
-        let copies = matches!(operation, Op::CopyObject | Op::UploadPartCopy);
-        let writes = self.scope.get() == Scope::Key;
+        let is_copy = matches!(operation, Op::CopyObject | Op::UploadPartCopy);
+        let is_write_or_delete = self.scope.get() == Scope::Key;
         let creates_bucket = operation == Op::CreateBucket;
         match key {
             "aws:sourceip" if facts.unknown_client.is_some() => Lookup::Unknown,
@@ -111,26 +111,26 @@ impl Check<'_> {
                 let text = || request.client.to_canonical().to_string();
                 Lookup::One(self.source_ip.get_or_init(text).into())
             }
-            "aws:securetransport" => flag(facts.is_secure),
+            "aws:securetransport" => bool_value(facts.is_secure),
             "s3:tlsversion" => facts.tls_version.map(|it| it.0).into(),
             "aws:requestedregion" => facts
                 .region
                 .as_deref()
                 .map_or(Lookup::Unknown, |it| Some(it).into()),
             _ if creates_bucket && (key == "aws:tagkeys" || key.starts_with("aws:requesttag/")) => {
-                self.document_key(|_| request_tags(&facts.tags, key))
+                self.document_value(|_| request_tags(&facts.tags, key))
             }
             "aws:currenttime" => Some(request.received.iso8601()).into(),
             "aws:epochtime" => Some(request.received.as_seconds().to_string()).into(),
             "aws:referer" => self.header(REFERER),
             "aws:useragent" => self.header(USER_AGENT),
-            "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
+            "s3:prefix" | "s3:delimiter" | "s3:max-keys" if is_listing => {
                 text_value(facts.parameter(&key["s3:".len()..]))
             }
             "s3:prefix" if matches!(operation, Op::CreatePin | Op::ListPins | Op::DeletePin) => {
                 text_value(facts.parameter("prefix"))
             }
-            "s3:prefix" if names_path(operation) => text_value(facts.parameter("path")),
+            "s3:prefix" if has_history_path(operation) => text_value(facts.parameter("path")),
             "s3:delimiter" if operation == Op::ListHistory => {
                 text_value(facts.parameter("delimiter"))
             }
@@ -138,7 +138,7 @@ impl Check<'_> {
             // an Allow which is limited to some prefixes does not apply.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
             "s3:prefix" | "s3:delimiter" if operation == Op::GetFolderUsage => Lookup::Unknown,
-            "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
+            "holdfast:servercopy" | "aws:viaawsservice" => bool_value(facts.is_server_copy),
             "s3:versionid" => text_value(self.version_id),
             // For a write, `If-Match: *` and `If-None-Match: "x"` don't prevent a blind overwrite.
             // Treat them as absent, so that they don't satisfy a policy that requires conditional
@@ -146,13 +146,13 @@ impl Check<'_> {
             "s3:if-match" => {
                 let deletes = matches!(operation, Op::DeleteObject | Op::DeleteObjects);
                 let value = facts.if_match.as_deref();
-                text_value(value.filter(|it| !writes || deletes || it.trim() != "*"))
+                text_value(value.filter(|it| !is_write_or_delete || deletes || it.trim() != "*"))
             }
             "s3:if-none-match" => {
                 let value = facts.header(IF_NONE_MATCH);
-                text_value(value.filter(|it| !writes || it.trim() == "*"))
+                text_value(value.filter(|it| !is_write_or_delete || it.trim() == "*"))
             }
-            "s3:objectcreationoperation" => flag(matches!(
+            "s3:objectcreationoperation" => bool_value(matches!(
                 operation,
                 Op::PutObject
                     | Op::PostObject
@@ -161,19 +161,19 @@ impl Check<'_> {
                     | Op::CompleteMultipartUpload
                     | Op::StartRestore
             )),
-            "s3:x-amz-copy-source" if copies => self.copy_source(),
-            "s3:x-amz-metadata-directive" if copies => self.header_of(key),
-            "s3:x-amz-object-ownership" if creates_bucket => self.header_of(key),
+            "s3:x-amz-copy-source" if is_copy => self.copy_source(),
+            "s3:x-amz-metadata-directive" if is_copy => self.header_for_key(key),
+            "s3:x-amz-object-ownership" if creates_bucket => self.header_for_key(key),
             "s3:locationconstraint" if creates_bucket => {
-                self.document_key(|document| document.location.as_deref().into())
+                self.document_value(|document| document.location.as_deref().into())
             }
-            "s3:x-amz-content-sha256" => self.header_of(key),
+            "s3:x-amz-content-sha256" => self.header_for_key(key),
             "s3:authtype" => self.signature().map(|(auth_type, _)| auth_type).into(),
             "s3:signatureversion" => self.signature().map(|(_, version)| version).into(),
             "s3:signatureage" => self.signature_age(),
             "holdfast:commitmode" => self.holdfast_header(header::COMMIT),
             "holdfast:readmode" => self.holdfast_header(HeaderName::from_static("x-holdfast-read")),
-            "holdfast:ingroup" => flag(facts.header(header::GROUP).is_some()),
+            "holdfast:ingroup" => bool_value(facts.header(header::GROUP).is_some()),
             _ => Lookup::Absent,
         }
     }
@@ -184,12 +184,12 @@ impl Check<'_> {
     /// The write's headers were checked when it was staged, and are not stored. Their condition
     /// keys are therefore left undecided (`NeedsObject`), and the commit passes if at least one
     /// value would be allowed.
-    fn staged_write_key(&self, key: &str) -> Option<Lookup<'static>> {
+    fn staged_write_value(&self, key: &str) -> Option<Lookup<'static>> {
         if self.facts().operation() != Op::CommitGroup || self.scope.get() != Scope::Key {
             return None;
         }
         match key {
-            "holdfast:ingroup" => Some(flag(true)),
+            "holdfast:ingroup" => Some(bool_value(true)),
             "s3:if-match"
             | "s3:if-none-match"
             | "s3:objectcreationoperation"
@@ -199,24 +199,24 @@ impl Check<'_> {
         }
     }
 
-    fn new_object_key(&self, key: &str) -> Lookup<'_> {
+    fn new_object_value(&self, key: &str) -> Lookup<'_> {
         let facts = self.facts();
         let is_acl = key == "s3:x-amz-acl" || key.starts_with("s3:x-amz-grant-");
         let is_tag = key.starts_with("s3:requestobjecttag");
         let is_customer_key = key == "s3:x-amz-server-side-encryption-customer-algorithm";
-        if let Some(inherited) = &facts.inherited {
-            match &inherited.acl {
+        if let Some(stored_attributes) = &facts.inherited {
+            match &stored_attributes.acl {
                 Some(acl) if is_acl => return acl.get(key),
                 _ if is_tag => return request_tags(&facts.tags, key),
                 _ if matches!(facts.operation(), Op::RenameObject | Op::StartRestore) => {
-                    return inherited.headers.get(key);
+                    return stored_attributes.headers.get(key);
                 }
                 _ => {}
             }
         }
         match facts.operation() {
             _ if facts.creates_object() && is_tag => request_tags(&facts.tags, key),
-            _ if facts.creates_object() => self.creation_header_key(key),
+            _ if facts.creates_object() => self.creation_header_value(key),
             // CreateMultipartUpload was authorized with these values, and later requests can't
             // change them. So leave the values undecided for the later requests. If another caller
             // created the upload, `authorize_inherited` checks its tags and ACL.
@@ -229,19 +229,23 @@ impl Check<'_> {
             Op::StartRestore | Op::CancelRestore if self.scope.get() == Scope::Key => {
                 Lookup::NeedsObject
             }
-            Op::CreateBucket | Op::PutBucketAcl | Op::PutObjectAcl if is_acl => self.header_of(key),
-            Op::PutObjectTagging if is_tag => self.document_key(|_| request_tags(&facts.tags, key)),
+            Op::CreateBucket | Op::PutBucketAcl | Op::PutObjectAcl if is_acl => {
+                self.header_for_key(key)
+            }
+            Op::PutObjectTagging if is_tag => {
+                self.document_value(|_| request_tags(&facts.tags, key))
+            }
             Op::PutObjectRetention | Op::PutObjectLegalHold
                 if key.starts_with("s3:object-lock-") =>
             {
-                self.document_key(|document| self.lock_document_key(document, key))
+                self.document_value(|document| self.lock_document_value(document, key))
             }
-            _ if is_customer_key => self.header_of(key),
+            _ if is_customer_key => self.header_for_key(key),
             _ => Lookup::Absent,
         }
     }
 
-    fn creation_header_key(&self, key: &str) -> Lookup<'_> {
+    fn creation_header_value(&self, key: &str) -> Lookup<'_> {
         let until = || self.facts().header(header::OBJECT_LOCK_RETAIN_UNTIL_DATE);
         match key {
             "s3:object-lock-mode" => self.header(header::OBJECT_LOCK_MODE),
@@ -250,23 +254,23 @@ impl Check<'_> {
                 match until().map(Timestamp::from_iso8601) {
                     None => Lookup::Absent,
                     Some(None) => Lookup::Unknown,
-                    Some(Some(until)) => self.retention_date_key(until, key),
+                    Some(Some(until)) => self.retention_date_value(until, key),
                 }
             }
-            _ => self.header_of(key),
+            _ => self.header_for_key(key),
         }
     }
 
-    fn lock_document_key(&self, document: &Document, key: &str) -> Lookup<'static> {
+    fn lock_document_value(&self, document: &Document, key: &str) -> Lookup<'static> {
         match (key, document.retention) {
             ("s3:object-lock-legal-hold", _) => document.legal_hold.map(|it| it.as_str()).into(),
             (_, None) => Lookup::Absent,
             ("s3:object-lock-mode", Some(retention)) => Some(retention.mode.as_str()).into(),
-            (_, Some(retention)) => self.retention_date_key(retention.until, key),
+            (_, Some(retention)) => self.retention_date_value(retention.until, key),
         }
     }
 
-    fn retention_date_key(&self, until: Timestamp, key: &str) -> Lookup<'static> {
+    fn retention_date_value(&self, until: Timestamp, key: &str) -> Lookup<'static> {
         let left_ms = until.as_ms().saturating_sub(self.request.received.as_ms());
         match key {
             "s3:object-lock-retain-until-date" => Some(until.iso8601()).into(),
@@ -277,9 +281,9 @@ impl Check<'_> {
         }
     }
 
-    fn document_key<'s>(&'s self, read: impl FnOnce(&'s Document) -> Lookup<'s>) -> Lookup<'s> {
+    fn document_value<'s>(&'s self, read: impl FnOnce(&'s Document) -> Lookup<'s>) -> Lookup<'s> {
         let Some(document) = &self.facts().document else {
-            self.lacked_document.set(true);
+            self.needed_unread_document.set(true);
             return Lookup::Unknown;
         };
         read(document)
@@ -405,7 +409,7 @@ fn text_value(value: Option<&str>) -> Lookup<'_> {
     }
 }
 
-fn flag(value: bool) -> Lookup<'static> {
+fn bool_value(value: bool) -> Lookup<'static> {
     Some(if value { "true" } else { "false" }).into()
 }
 

@@ -101,18 +101,23 @@ pub async fn explain<'a>(
     let mut check = Check::new(&request, name, key, question.version_id);
     check.bucket = request.bucket.as_deref();
     if scope == Scope::Version {
-        check = check.on(version
-            .as_ref()
-            .map_or(VersionLookup::Missing, VersionLookup::Version));
+        check = check.with_stored_version(
+            version
+                .as_ref()
+                .map_or(VersionLookup::Missing, VersionLookup::Version),
+        );
     }
-    let mut all: Vec<Need> = match single_action {
+    let mut needed_actions: Vec<Need> = match single_action {
         Some(need) => vec![need],
         None => needs::all(kind, question.version_id, &request.facts).collect(),
     };
-    if point.is_some() && all[0].action != needs::READ_HISTORY {
-        all.push(all[0].on_past_state());
+    if point.is_some() && needed_actions[0].action != needs::READ_HISTORY {
+        needed_actions.push(needed_actions[0].on_past_state());
     }
-    let mut steps: Vec<AuditDecision> = all.into_iter().map(|need| step(&check, need)).collect();
+    let mut steps: Vec<AuditDecision> = needed_actions
+        .into_iter()
+        .map(|need| step(&check, need))
+        .collect();
     if let (Some(bucket), Some(key), VersionLookup::Missing, None) =
         (check.bucket, key, check.stored, single_action)
         && steps.iter().all(|step| step.allowed)
@@ -214,13 +219,13 @@ fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
     facts.region = Some(question.region.into());
     facts.is_like_minio = question.is_like_minio;
     facts.document = Some(Default::default());
-    facts.assumed = question.conditions.iter().cloned().collect();
+    facts.condition_overrides = question.conditions.iter().cloned().collect();
     let is_given = |(key, _): &(String, String)| key.eq_ignore_ascii_case("s3:prefix");
     if let Some(prefix) = question.key
         && needs::action_of(kind).starts_with(needs::LIST_BUCKET)
         && !question.conditions.iter().any(is_given)
     {
-        facts.assumed = facts.assumed.with("s3:prefix", prefix);
+        facts.condition_overrides = facts.condition_overrides.with("s3:prefix", prefix);
     }
     facts
 }
@@ -315,8 +320,8 @@ fn step(check: &Check<'_>, need: Need) -> AuditDecision {
         )
     } else if !check.passes(outcome) {
         (false, reason)
-    } else if let Some(guard) = check.guard(need.action, need.scope) {
-        (false, guard.to_owned())
+    } else if let Some(reason_for_refusal) = check.backup_refusal(need.action, need.scope) {
+        (false, reason_for_refusal.to_owned())
     } else if let Err(refused) = released_keys::check_head(check.request) {
         (false, refused.text().to_owned())
     } else if let Some(refused) = refused_acl(check, need) {

@@ -69,7 +69,7 @@ pub(crate) struct Facts {
     /// Values that take precedence over the usual lookup of their condition keys. They come from an
     /// administrator's question in `explain`, from the request that started a restore, or from a
     /// form's signature.
-    pub(super) assumed: ConditionValues,
+    pub(super) condition_overrides: ConditionValues,
 }
 
 /// The values of a request's document that conditions can refer to.
@@ -111,7 +111,7 @@ impl Facts {
             if_match: None,
             form_signed_secs: None,
             document: None,
-            assumed: ConditionValues::default(),
+            condition_overrides: ConditionValues::default(),
         };
         facts.tags = facts.tags_of_header();
         facts.if_match = match operation {
@@ -156,7 +156,7 @@ impl Facts {
         let signed = form.get("x-amz-signature").and(form.get("x-amz-date"));
         facts.form_signed_secs = signed.and_then(AmzDate::parse).map(|it| it.unix_secs());
         if let Some(version) = version {
-            facts.assumed = ConditionValues::default()
+            facts.condition_overrides = ConditionValues::default()
                 .with("s3:authType", "POST")
                 .with("s3:signatureversion", version);
         }

@@ -84,18 +84,19 @@ impl PendingCopy<'_> {
             key: self.key,
             tags: Some(&version.attributes.tags),
         };
-        let uses = rights.uses_of(rule).into_iter();
-        uses.filter(|it| is_needed(it.action, version))
-            .find_map(|used| {
-                let resource = match (used.bucket, &version.attributes.encryption) {
-                    (Some(_), _) if used.action == LIST_BUCKET => used.resource,
+        let actions = rights.actions_of(rule).into_iter();
+        actions
+            .filter(|it| is_needed(it.action, version))
+            .find_map(|rule_action| {
+                let resource = match (rule_action.bucket, &version.attributes.encryption) {
+                    (Some(_), _) if rule_action.action == LIST_BUCKET => rule_action.resource,
                     (Some(it), _) => arn::object(&it.bucket.name, self.key),
                     (None, Some(Encryption::Kms(kms))) => {
                         KmsKeyName::of_id(&kms.key_id)?.arn(self.region)
                     }
                     (None, _) => return None,
                 };
-                key.denial(used.action, &resource, used.bucket)
+                key.denial(rule_action.action, &resource, rule_action.bucket)
             })
     }
 }

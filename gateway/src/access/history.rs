@@ -141,30 +141,29 @@ pub fn check_restored_key(
     let region = requester.conditions.get(REGION).and_then(Option::as_deref);
     request.facts.region = region.map(Arc::from);
     let conditions = requester.conditions.iter();
-    request.facts.assumed =
-        conditions.fold(
-            ConditionValues::default(),
-            |all, (key, value)| match value {
-                Some(value) => all.with(key, value),
-                None => all.with_unknown(key),
-            },
-        );
+    request.facts.condition_overrides = conditions.fold(
+        ConditionValues::default(),
+        |all, (key, value)| match value {
+            Some(value) => all.with(key, value),
+            None => all.with_unknown(key),
+        },
+    );
 
     let key = String::from_utf8_lossy(&entry.key);
     let object = object(bucket, &key);
-    let lacks = |right: &'static str| move |_| format!("access denied: it needs {right}");
+    let denied_for = |right: &'static str| move |_| format!("access denied: it needs {right}");
     let Some(old) = &entry.from else {
         let delete = needs::main(OperationKind::DeleteObject, None);
         return Check::of(&request, object)
             .require(delete)
-            .map_err(lacks(delete.action));
+            .map_err(denied_for(delete.action));
     };
     let read = needs::main(OperationKind::GetObject, None);
-    let source = Check::of(&request, object).on(VersionLookup::Version(old));
+    let source = Check::of(&request, object).with_stored_version(VersionLookup::Version(old));
     for need in [read, read.on_past_state()] {
-        source.require(need).map_err(lacks(need.action))?;
+        source.require(need).map_err(denied_for(need.action))?;
     }
-    authorize_inherited(&request, object, &old.attributes).map_err(lacks(
+    authorize_inherited(&request, object, &old.attributes).map_err(denied_for(
         "s3:PutObject, and the rights to set its tags and ACL",
     ))?;
     if let Some(Encryption::Kms(kms)) = &old.attributes.encryption {
@@ -174,8 +173,9 @@ pub fn check_restored_key(
             arn::object(&requester.bucket, &key),
         );
         for usage in [KeyUse::Decrypt, KeyUse::Encrypt] {
-            authorize_key_use(&request, usage, &kms_key, &kms.context, Some(&object))
-                .map_err(lacks("kms:Decrypt and kms:GenerateDataKey on its KMS key"))?;
+            authorize_key_use(&request, usage, &kms_key, &kms.context, Some(&object)).map_err(
+                denied_for("kms:Decrypt and kms:GenerateDataKey on its KMS key"),
+            )?;
         }
     }
     Ok(())

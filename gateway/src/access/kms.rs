@@ -9,7 +9,7 @@ use holdfast_s3::error::S3Error;
 use super::check::{Check, denial};
 use crate::request::Request;
 
-const CONTEXT: &str = "kms:encryptioncontext:";
+const CONTEXT_KEY_PREFIX: &str = "kms:encryptioncontext:";
 /// The name of the entry that the server adds to every encryption context. Policies never see a
 /// client's entry of this name.
 const OBJECT_ARN: &str = "aws:s3:arn";
@@ -59,7 +59,7 @@ pub(crate) fn has_key_rights_by_object(caller: &Identity) -> bool {
     let mut keys = caller
         .own_policies()
         .flat_map(|(_, it)| it.condition_keys());
-    keys.any(|key| key.strip_prefix(CONTEXT) == Some(OBJECT_ARN))
+    keys.any(|key| key.strip_prefix(CONTEXT_KEY_PREFIX) == Some(OBJECT_ARN))
 }
 
 /// The condition keys of a KMS request, as AWS's S3 would send it to AWS's KMS.
@@ -104,11 +104,11 @@ impl Conditions for KeyConditions<'_> {
             "aws:calledvia" | "aws:calledviafirst" | "aws:calledvialast" => {
                 constant("s3.amazonaws.com")
             }
-            _ => match key.strip_prefix(CONTEXT) {
+            _ => match key.strip_prefix(CONTEXT_KEY_PREFIX) {
                 Some(OBJECT_ARN) => self
                     .object
                     .map_or(Lookup::Unknown, |it| self.object_arn(it)),
-                Some(name) => self.of_context(name),
+                Some(name) => self.context_value(name),
                 None => self.request.get(key),
             },
         }
@@ -139,11 +139,11 @@ impl KeyConditions<'_> {
         }
     }
 
-    fn of_context(&self, name: &str) -> Lookup<'_> {
+    fn context_value(&self, name: &str) -> Lookup<'_> {
         let mut named = self
             .context
             .iter()
-            .filter(|(own, _)| own.eq_ignore_ascii_case(name));
+            .filter(|(entry_name, _)| entry_name.eq_ignore_ascii_case(name));
         match (named.next(), named.next()) {
             (first, None) => first.map(|(_, value)| value.as_str()).into(),
             // Names that differ only in case could satisfy an Allow and evade a Deny at the same

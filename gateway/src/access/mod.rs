@@ -115,15 +115,17 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
         }
         (Scope::Account | Scope::NewBucket, ..) | (_, None, _) => check,
         (_, Some(name), None) => return Err(missing_bucket(&check, kind, name)),
-        (_, Some(name), Some(bucket)) => check.in_bucket(bucket).at(name.point()),
+        (_, Some(name), Some(bucket)) => check.in_bucket(bucket).at_point(name.point()),
     };
-    let needs_document = match (check.operation(kind), check.lacked_document()) {
+    let needs_document = match (check.operation(kind), check.needed_unread_document()) {
         (Ok(()), _) => false,
         (Err(_), true) => true,
         (Err(denied), false) => return Err(denied),
     };
     let is_owner = request.identity().is_some_and(Identity::is_root)
-        && check.bucket.is_some_and(|bucket| is_own(request, bucket));
+        && check
+            .bucket
+            .is_some_and(|bucket| caller_account_owns(request, bucket));
     let authorized = Authorized {
         needs_document,
         is_provisional: matches!(scope, Scope::Version | Scope::EachKey)
@@ -165,9 +167,9 @@ pub(crate) fn authorize_parsed(
         let source = Object::named(&rename.bucket, bucket, &rename.source, None);
         let delete = needs::main(OperationKind::DeleteObject, None);
         let if_match = request.facts.header(header::RENAME_SOURCE_IF_MATCH);
-        let mut deleting = request.clone();
-        deleting.facts.if_match = if_match.map(str::to_owned);
-        Check::of(&deleting, source).require(delete)?;
+        let mut delete_request = request.clone();
+        delete_request.facts.if_match = if_match.map(str::to_owned);
+        Check::of(&delete_request, source).require(delete)?;
     }
     Ok(())
 }
@@ -253,8 +255,8 @@ pub(crate) fn authorize_version(
     object: Object<'_>,
     version: &Version,
 ) -> Result<(), S3Error> {
-    let check = Check::of(request, object).on(VersionLookup::Version(version));
-    check.operation(needs::lookup_of(request.facts.operation()))?;
+    let check = Check::of(request, object).with_stored_version(VersionLookup::Version(version));
+    check.operation(needs::operation_for_lookup(request.facts.operation()))?;
     request.charge();
     crate::usage::record_read(request, object);
     Ok(())
@@ -262,23 +264,25 @@ pub(crate) fn authorize_version(
 
 /// Succeeds if the caller may learn that an object does not exist.
 pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result<(), S3Error> {
-    let kind = needs::lookup_of(request.facts.operation());
+    let kind = needs::operation_for_lookup(request.facts.operation());
     let check = Check::of(request, object);
     check.operation(kind)?;
-    if request.is_legacy_limited_key() && is_own(request, object.bucket) {
+    if request.is_legacy_limited_key() && caller_account_owns(request, object.bucket) {
         return Ok(());
     }
     // With MinIO compatibility, permission to read implies permission to list. That must not apply
     // if the read passed only provisionally, because it depends on the object's ACL or tags.
-    let strict = (request.facts.is_like_minio && check.is_provisional.get()).then(|| {
-        let mut strict = request.clone();
-        strict.facts.is_like_minio = false;
-        strict
-    });
-    let listing = Check::listing(strict.as_ref().unwrap_or(request), object).require(Need {
-        action: needs::LIST_BUCKET,
-        scope: Scope::Bucket,
-    });
+    let without_minio_rules =
+        (request.facts.is_like_minio && check.is_provisional.get()).then(|| {
+            let mut without_minio_rules = request.clone();
+            without_minio_rules.facts.is_like_minio = false;
+            without_minio_rules
+        });
+    let listing =
+        Check::listing(without_minio_rules.as_ref().unwrap_or(request), object).require(Need {
+            action: needs::LIST_BUCKET,
+            scope: Scope::Bucket,
+        });
     // Refuse with the same message as for an object that exists, so that the response does not
     // reveal whether the object exists.
     listing.map_err(|denied| {
@@ -315,7 +319,7 @@ pub(crate) fn would_allow(
     object: Object<'_>,
     version: &Version,
 ) -> bool {
-    let check = Check::of(request, object).on(VersionLookup::Version(version));
+    let check = Check::of(request, object).with_stored_version(VersionLookup::Version(version));
     check.would_allow(needs::main(kind, object.version_id))
 }
 
@@ -335,12 +339,12 @@ pub(crate) fn authorize_copied_tags(
     );
     let read = needs::main(OperationKind::GetObjectTagging, source.version_id);
     Check::of(request, source)
-        .on(VersionLookup::Version(version))
+        .with_stored_version(VersionLookup::Version(version))
         .require(read)?;
-    let mut tagging = request.clone();
-    tagging.facts.tags = version.attributes.tags.clone();
+    let mut request_with_tags = request.clone();
+    request_with_tags.facts.tags = version.attributes.tags.clone();
     let destination = Object::named(&copy.bucket, to, &copy.key, None);
-    Check::of(&tagging, destination).operation(OperationKind::CopyObject)
+    Check::of(&request_with_tags, destination).operation(OperationKind::CopyObject)
 }
 
 fn authorize_source<'r>(
@@ -359,7 +363,10 @@ fn authorize_source<'r>(
     let Some(found) = request.bucket_named(bucket) else {
         return Err(missing_bucket(&check, kind, bucket));
     };
-    check.in_bucket(found).at(bucket.point()).operation(kind)?;
+    check
+        .in_bucket(found)
+        .at_point(bucket.point())
+        .operation(kind)?;
     Ok(found)
 }
 
@@ -397,7 +404,7 @@ fn check_owner(
     }
 }
 
-fn is_own(request: &Request, bucket: &BucketContext) -> bool {
+fn caller_account_owns(request: &Request, bucket: &BucketContext) -> bool {
     let owns = |caller: &Identity| caller.account.id == bucket.access.owner.id;
     request.identity().is_some_and(owns)
 }

@@ -55,7 +55,7 @@ const fn rule(kind: OperationKind) -> Rule {
     const fn on(scope: Scope, action: &'static str) -> Rule {
         Rule { scope, action, versioned: action }
     }
-    const fn either(scope: Scope, action: &'static str, versioned: &'static str) -> Rule {
+    const fn with_versioned(scope: Scope, action: &'static str, versioned: &'static str) -> Rule {
         Rule { scope, action, versioned }
     }
     match kind {
@@ -66,22 +66,22 @@ const fn rule(kind: OperationKind) -> Rule {
         Op::ListObjectVersions => on(Bucket, "s3:ListBucketVersions"),
         Op::ListMultipartUploads => on(Bucket, "s3:ListBucketMultipartUploads"),
 
-        Op::GetObject | Op::HeadObject => either(Version, "s3:GetObject", "s3:GetObjectVersion"),
+        Op::GetObject | Op::HeadObject => with_versioned(Version, "s3:GetObject", "s3:GetObjectVersion"),
         Op::GetObjects => on(EachKey, "s3:GetObject"),
-        Op::GetObjectAttributes => either(Version, "s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
+        Op::GetObjectAttributes => with_versioned(Version, "s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
         Op::RestoreObject => on(Version, "s3:RestoreObject"),
         Op::PutObject | Op::PostObject | Op::CopyObject | Op::RenameObject | Op::CreateMultipartUpload
         | Op::UploadPart | Op::UploadPartCopy | Op::CompleteMultipartUpload => on(Key, "s3:PutObject"),
         Op::ListParts => on(Key, "s3:ListMultipartUploadParts"),
         Op::AbortMultipartUpload => on(Key, "s3:AbortMultipartUpload"),
-        Op::DeleteObject => either(Key, "s3:DeleteObject", "s3:DeleteObjectVersion"),
+        Op::DeleteObject => with_versioned(Key, "s3:DeleteObject", "s3:DeleteObjectVersion"),
         Op::DeleteObjects => on(EachKey, "s3:DeleteObject"),
 
-        Op::GetObjectTagging => either(Version, "s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
-        Op::PutObjectTagging => either(Version, PUT_OBJECT_TAGGING, "s3:PutObjectVersionTagging"),
-        Op::DeleteObjectTagging => either(Version, "s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
-        Op::GetObjectAcl => either(Version, "s3:GetObjectAcl", "s3:GetObjectVersionAcl"),
-        Op::PutObjectAcl => either(Version, PUT_OBJECT_ACL, "s3:PutObjectVersionAcl"),
+        Op::GetObjectTagging => with_versioned(Version, "s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
+        Op::PutObjectTagging => with_versioned(Version, PUT_OBJECT_TAGGING, "s3:PutObjectVersionTagging"),
+        Op::DeleteObjectTagging => with_versioned(Version, "s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+        Op::GetObjectAcl => with_versioned(Version, "s3:GetObjectAcl", "s3:GetObjectVersionAcl"),
+        Op::PutObjectAcl => with_versioned(Version, PUT_OBJECT_ACL, "s3:PutObjectVersionAcl"),
         Op::GetObjectRetention => on(Version, "s3:GetObjectRetention"),
         Op::PutObjectRetention => on(Version, "s3:PutObjectRetention"),
         Op::GetObjectLegalHold => on(Version, "s3:GetObjectLegalHold"),
@@ -179,12 +179,12 @@ pub(super) fn all(
         let value = facts.header(name);
         value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     };
-    let mut added = [None; 4];
+    let mut extra_actions = [None; 4];
     match kind {
         Op::PutObject | Op::PostObject | Op::CopyObject | Op::CreateMultipartUpload => {
             let retains =
                 has(header::OBJECT_LOCK_MODE) || has(header::OBJECT_LOCK_RETAIN_UNTIL_DATE);
-            added = [
+            extra_actions = [
                 (!facts.tags.is_empty()).then_some(PUT_OBJECT_TAGGING),
                 facts.grants_to_others().then_some(PUT_OBJECT_ACL),
                 retains.then_some("s3:PutObjectRetention"),
@@ -193,7 +193,7 @@ pub(super) fn all(
         }
         Op::CreateBucket => {
             let locks = is_true(header::BUCKET_OBJECT_LOCK_ENABLED);
-            added = [
+            extra_actions = [
                 facts.grants_to_others().then_some("s3:PutBucketAcl"),
                 facts
                     .enables_acls()
@@ -203,13 +203,15 @@ pub(super) fn all(
             ];
         }
         Op::ListChanges | Op::CreatePin | Op::ListPins | Op::DeletePin => {
-            added[0] = Some(LIST_BUCKET)
+            extra_actions[0] = Some(LIST_BUCKET)
         }
-        Op::GetFolderUsage => added[0] = Some(LIST_BUCKET),
-        _ if names_path(kind) => added[0] = Some(LIST_BUCKET),
-        Op::GetObjectAttributes => added[0] = Some(self::main(Op::GetObject, version_id).action),
+        Op::GetFolderUsage => extra_actions[0] = Some(LIST_BUCKET),
+        _ if has_history_path(kind) => extra_actions[0] = Some(LIST_BUCKET),
+        Op::GetObjectAttributes => {
+            extra_actions[0] = Some(self::main(Op::GetObject, version_id).action)
+        }
         Op::DeleteObject | Op::PutObjectRetention => {
-            added[0] = is_true(header::BYPASS_GOVERNANCE).then_some(BYPASS);
+            extra_actions[0] = is_true(header::BYPASS_GOVERNANCE).then_some(BYPASS);
         }
         _ => {}
     }
@@ -230,19 +232,19 @@ pub(super) fn all(
         _ => None,
     };
     let replicate = replicate.filter(|_| has(header::REPLICA));
-    let added = added.into_iter().chain([read, replicate]).flatten();
-    std::iter::once(main).chain(added.map(move |action| Need { action, ..main }))
+    let extra_actions = extra_actions.into_iter().chain([read, replicate]).flatten();
+    std::iter::once(main).chain(extra_actions.map(move |action| Need { action, ..main }))
 }
 
 /// Returns whether the operation lists or restores the history of the folder or file in its `path`
 /// parameter. Such an operation also needs permission to list that path.
-pub(super) fn names_path(kind: OperationKind) -> bool {
+pub(super) fn has_history_path(kind: OperationKind) -> bool {
     rule(kind).action == READ_HISTORY
 }
 
 /// Returns the operation whose action must be allowed on a version that the operation `kind` looks
 /// up.
-pub(super) const fn lookup_of(kind: OperationKind) -> OperationKind {
+pub(super) const fn operation_for_lookup(kind: OperationKind) -> OperationKind {
     match rule(kind).scope {
         Scope::Version => kind,
         // The source of a copy or a rename, or a key of GetObjects.
@@ -256,10 +258,11 @@ pub(super) fn of_action(name: &str) -> Option<(OperationKind, Need)> {
         action: BYPASS,
         scope: Scope::Key,
     };
-    let own = OperationKind::ALL
+    let primary_actions = OperationKind::ALL
         .iter()
         .flat_map(|kind| [None, Some("")].map(|version_id| (*kind, main(*kind, version_id))));
-    own.chain([(OperationKind::DeleteObject, bypass)])
+    primary_actions
+        .chain([(OperationKind::DeleteObject, bypass)])
         .find(|(_, need)| need.scope != Scope::EachKey && need.action.eq_ignore_ascii_case(name))
 }
 

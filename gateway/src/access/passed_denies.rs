@@ -123,11 +123,11 @@ impl Scan {
             return Ok(None);
         };
         let author = self.author(route.bucket, plan.author.as_ref()).await?;
-        let is_of_root = plan.author == Some(RuleAuthor::Account);
+        let is_saved_by_root = plan.author == Some(RuleAuthor::Account);
         // If root saved the rule, skip the destination. A Deny on the destination makes each write
         // fail, so it is not bypassed. `holdfast admin status` reports those failures separately.
         let destination = match plan.destination.link {
-            None if !is_of_root => self.bucket(&plan.destination.bucket).await?,
+            None if !is_saved_by_root => self.bucket(&plan.destination.bucket).await?,
             _ => None,
         };
         let destination = destination.as_deref().map(as_destination);
@@ -138,7 +138,7 @@ impl Scan {
             kms_region: None,
             destination_key: None,
         };
-        if author.is_none() && !is_of_root {
+        if author.is_none() && !is_saved_by_root {
             return self.route_of_unknown_author(&rights).await;
         }
         let connection = AnyConnection {
@@ -147,12 +147,12 @@ impl Scan {
         };
         let root = || Identity::root(source.access.owner.clone(), "").into();
         let Author(author) = author.unwrap_or_else(root);
-        Ok(rights.uses().find_map(|used| {
-            used.decide(&author, &connection, |it| {
+        Ok(rights.actions().find_map(|rule_action| {
+            rule_action.decide(&author, &connection, |it| {
                 it.is_explicit_deny().then(|| {
                     format!(
                         "needs {} for {author}, but {}",
-                        used.action,
+                        rule_action.action,
                         it.explanation()
                     )
                 })
@@ -166,17 +166,17 @@ impl Scan {
             is_server_copy: true,
             address: None,
         };
-        Ok(rights.uses().find_map(|used| {
-            let bucket_deny = used.bucket.and_then(bucket_policy);
+        Ok(rights.actions().find_map(|rule_action| {
+            let bucket_deny = rule_action.bucket.and_then(bucket_policy);
             bucket_deny.iter().chain(&account_policies).find_map(|(name, policy)| {
                 let denies = policy.possible_denies(
-                    used.action,
-                    &used.resource,
-                    &used.conditions(&connection),
+                    rule_action.action,
+                    &rule_action.resource,
+                    &rule_action.conditions(&connection),
                 );
                 Some(format!(
                     "performs {} for an unknown author, whom Statement[{}] of {name} may deny that",
-                    used.action,
+                    rule_action.action,
                     denies.first()?
                 ))
             })

@@ -35,20 +35,20 @@ pub(super) fn check_head(request: &Request) -> Result<(), S3Error> {
 }
 
 pub(super) fn check_document(request: &Request, operation: &Operation) -> Result<(), S3Error> {
-    let opens = match operation {
+    let widens_access = match operation {
         Operation::PutPublicAccessBlock(input) => input.block != PublicAccessBlock::ALL,
         Operation::PutBucketOwnershipControls(input) => {
             input.ownership != ObjectOwnership::BucketOwnerEnforced
         }
         _ => false,
     };
-    refuse_if(opens && request.is_legacy_limited_key())
+    refuse_if(widens_access && request.is_legacy_limited_key())
 }
 
-fn refuse_if(is_new_power: bool) -> Result<(), S3Error> {
+fn refuse_if(widens_access: bool) -> Result<(), S3Error> {
     const MESSAGE: &str = "This access key is limited, so it can't set ACLs, enable them or weaken a \
                            public access block. Use a root key, or the key of a user who has this right.";
-    if is_new_power {
+    if widens_access {
         return Err(refusal(MESSAGE.to_owned(), MESSAGE.to_owned()));
     }
     Ok(())

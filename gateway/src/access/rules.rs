@@ -20,8 +20,8 @@ use holdfast_metadata::links::{LinkRule, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::BucketLock;
 use holdfast_s3::error::{ErrorCode, S3Error};
 
+use super::caller_account_owns;
 use super::check::{Check, refusal};
-use super::is_own;
 use crate::audit::Trail;
 use crate::request::Request;
 
@@ -47,7 +47,7 @@ pub(crate) fn authorize_destination(
     if !decision.is_allowed() {
         return Err(refusal(decision.client_message(), decision.to_string()));
     }
-    if !is_own(request, bucket) {
+    if !caller_account_owns(request, bucket) {
         let message = "Only the bucket's own account can replicate it to another bucket.";
         return Err(S3Error::message(ErrorCode::AccessDenied, message));
     }
@@ -106,16 +106,16 @@ impl<'a> RouteRights<'a> {
         // evaluates the destination's bucket policy for the account's root.
         self.destination.take_if(|_| is_root);
         let conditions = Check::new(&as_author, None, None, None);
-        for used in self.uses() {
-            used.decide(&request.principal, &conditions, |decision| {
-                if decision.is_allowed() || !(used.needs_allow || decision.is_explicit_deny()) {
+        for rule_action in self.actions() {
+            rule_action.decide(&request.principal, &conditions, |decision| {
+                if decision.is_allowed() || !(rule_action.needs_allow || decision.is_explicit_deny()) {
                     return Ok(());
                 }
-                let (action, resource, reason) = (used.action, &used.resource, decision.explanation());
+                let (action, resource, reason) = (rule_action.action, &rule_action.resource, decision.explanation());
                 trail.refusal(action, resource, reason.clone());
                 let advice = if is_root {
                     format!("{reason}. {EXEMPT_COPIES}")
-                } else if used.bucket.is_none() && resource.ends_with('*') {
+                } else if rule_action.bucket.is_none() && resource.ends_with('*') {
                     "Set SseKmsEncryptedObjects to Disabled, or save the rule with a root key.".to_owned()
                 } else {
                     "Get that right, narrow the rule's filter, or save the rule with a root key.".to_owned()
@@ -130,47 +130,53 @@ impl<'a> RouteRights<'a> {
         Ok(author_of(request))
     }
 
-    pub(super) fn uses(&self) -> impl Iterator<Item = RuleAction<'a>> {
+    pub(super) fn actions(&self) -> impl Iterator<Item = RuleAction<'a>> {
         let enabled = self.plan.rules.iter().filter(|it| !it.is_disabled);
-        enabled.flat_map(|rule| self.uses_of(rule))
+        enabled.flat_map(|rule| self.actions_of(rule))
     }
 
-    pub(super) fn uses_of(&self, rule: &'a LinkRule) -> Vec<RuleAction<'a>> {
-        let mut uses = Vec::new();
-        let mut add =
-            |(bucket, resource): &(_, String), main: &[&'static str], implied: &[&'static str]| {
-                uses.extend(main.iter().chain(implied).map(|action| RuleAction {
-                    action,
-                    resource: resource.clone(),
-                    bucket: *bucket,
-                    needs_allow: main.contains(action),
-                    rule,
-                }));
-            };
+    pub(super) fn actions_of(&self, rule: &'a LinkRule) -> Vec<RuleAction<'a>> {
+        let mut actions = Vec::new();
+        let mut add = |(bucket, resource): &(_, String),
+                       needing_allow: &[&'static str],
+                       implied: &[&'static str]| {
+            actions.extend(
+                needing_allow
+                    .iter()
+                    .chain(implied)
+                    .map(|action| RuleAction {
+                        action,
+                        resource: resource.clone(),
+                        bucket: *bucket,
+                        needs_allow: needing_allow.contains(action),
+                        rule,
+                    }),
+            );
+        };
         let objects =
             |it: &'a BucketContext| (Some(it), arn::object(&it.bucket.name, &rule.prefix) + "*");
-        let (source, from) = (&self.source.bucket, objects(self.source));
+        let (source, source_objects) = (&self.source.bucket, objects(self.source));
         add(
-            &from,
+            &source_objects,
             &["s3:GetObject"],
             &["s3:GetObjectVersion", "s3:GetObjectVersionForReplication"],
         );
         add(
-            &from,
+            &source_objects,
             &[],
             &["s3:GetObjectTagging", "s3:GetObjectVersionTagging"],
         );
         add(
-            &(from.0, arn::bucket(&source.name)),
+            &(source_objects.0, arn::bucket(&source.name)),
             &[],
             &["s3:ListBucket"],
         );
         if rule.from_ms.is_none() {
-            add(&from, &["s3:GetObjectVersion"], &[]);
+            add(&source_objects, &["s3:GetObjectVersion"], &[]);
         }
-        if let Some(to) = self.destination.map(objects) {
+        if let Some(destination_objects) = self.destination.map(objects) {
             add(
-                &to,
+                &destination_objects,
                 &["s3:PutObject"],
                 &[
                     "s3:ReplicateObject",
@@ -179,11 +185,15 @@ impl<'a> RouteRights<'a> {
                 ],
             );
             if rule.deletes_from_ms.is_some() {
-                add(&to, &["s3:DeleteObject"], &["s3:ReplicateDelete"]);
+                add(
+                    &destination_objects,
+                    &["s3:DeleteObject"],
+                    &["s3:ReplicateDelete"],
+                );
             }
             if !matches!(source.object_lock, BucketLock::Off) {
                 add(
-                    &to,
+                    &destination_objects,
                     &["s3:PutObjectRetention", "s3:PutObjectLegalHold"],
                     &[],
                 );
@@ -193,20 +203,20 @@ impl<'a> RouteRights<'a> {
             add(&(None, key.clone()), &["kms:GenerateDataKey"], &[]);
         }
         if rule.skips_kms {
-            return uses;
+            return actions;
         }
         // The writer of each object chooses its KMS key, so any key may be used.
-        let any = (None, "arn:aws:kms:*".to_owned());
-        add(&any, &[], &["kms:Decrypt"]);
+        let any_kms_key = (None, "arn:aws:kms:*".to_owned());
+        add(&any_kms_key, &[], &["kms:Decrypt"]);
         if let Some(region) = self.kms_region {
-            let own = (None, keys_of(source.owner, region));
-            add(&own, &["kms:Decrypt"], &[]);
+            let account_keys = (None, kms_keys_of(source.owner, region));
+            add(&account_keys, &["kms:Decrypt"], &[]);
             if self.destination.is_some() && self.destination_key.is_none() {
-                add(&own, &["kms:GenerateDataKey"], &[]);
-                add(&any, &[], &["kms:GenerateDataKey"]);
+                add(&account_keys, &["kms:GenerateDataKey"], &[]);
+                add(&any_kms_key, &[], &["kms:GenerateDataKey"]);
             }
         }
-        uses
+        actions
     }
 }
 
@@ -221,7 +231,7 @@ pub(super) fn author_of(request: &Request) -> RuleAuthor {
 
 /// Returns the ARN pattern of an account's KMS keys. Key names begin with the account's id, except
 /// in the first account, which is the operator's.
-fn keys_of(account: AccountId, region: &str) -> String {
+fn kms_keys_of(account: AccountId, region: &str) -> String {
     match account.is_first() {
         true => format!("arn:aws:kms:{region}:{account}:key/*"),
         false => format!("arn:aws:kms:{region}:{account}:key/{account}-*"),
@@ -257,7 +267,7 @@ impl RuleAction<'_> {
 
     pub(super) fn conditions<'c>(&'c self, connection: &'c dyn Conditions) -> AnyObject<'c> {
         AnyObject {
-            used: self,
+            rule_action: self,
             connection,
         }
     }
@@ -265,13 +275,13 @@ impl RuleAction<'_> {
 
 /// The condition keys for any object that a rule selects.
 pub(super) struct AnyObject<'a> {
-    used: &'a RuleAction<'a>,
+    rule_action: &'a RuleAction<'a>,
     connection: &'a dyn Conditions,
 }
 
 impl Conditions for AnyObject<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
-        const OF_WRITE: [&str; 6] = [
+        const WRITE_KEY_PREFIXES: [&str; 6] = [
             "s3:requestobjecttag",
             "s3:object-lock-",
             "s3:objectcreationoperation",
@@ -284,7 +294,7 @@ impl Conditions for AnyObject<'_> {
             rule,
             bucket,
             ..
-        } = self.used;
+        } = self.rule_action;
         if let Some(tag) = bucket.and_then(|it| Lookup::bucket_tag(&it.tags, key)) {
             return tag;
         }
@@ -298,7 +308,7 @@ impl Conditions for AnyObject<'_> {
                 .get(tag)
                 .map_or(Lookup::Unknown, |it| Lookup::One(it.into()));
         }
-        let uses_key = action.starts_with("kms:");
+        let is_kms_action = action.starts_with("kms:");
         match key {
             "aws:currenttime" | "aws:epochtime" => Lookup::Unknown,
             "s3:versionid" if is_read => Lookup::Unknown,
@@ -310,14 +320,18 @@ impl Conditions for AnyObject<'_> {
                 Lookup::Absent
             }
             "holdfast:ingroup" => Some("false").into(),
-            "aws:viaawsservice" if uses_key => Some("true").into(),
-            "kms:viaservice" if uses_key => match self.connection.get("aws:requestedregion") {
+            "aws:viaawsservice" if is_kms_action => Some("true").into(),
+            "kms:viaservice" if is_kms_action => match self.connection.get("aws:requestedregion") {
                 Lookup::One(region) => Some(format!("s3.{region}.amazonaws.com")).into(),
                 undecided => undecided,
             },
-            _ if uses_key && key.starts_with("aws:calledvia") => Some("s3.amazonaws.com").into(),
-            _ if uses_key && key.starts_with("kms:") => Lookup::Unknown,
-            _ if action.starts_with("s3:Put") && OF_WRITE.iter().any(|it| key.starts_with(it)) => {
+            _ if is_kms_action && key.starts_with("aws:calledvia") => {
+                Some("s3.amazonaws.com").into()
+            }
+            _ if is_kms_action && key.starts_with("kms:") => Lookup::Unknown,
+            _ if action.starts_with("s3:Put")
+                && WRITE_KEY_PREFIXES.iter().any(|it| key.starts_with(it)) =>
+            {
                 Lookup::Unknown
             }
             _ => self.connection.get(key),

@@ -33,7 +33,7 @@ pub(crate) fn authorize_renamed(
 ) -> Result<(), S3Error> {
     if !version.attributes.tags.is_empty() {
         let read = needs::main(OperationKind::GetObjectTagging, None);
-        let check = Check::of(request, source).on(VersionLookup::Version(version));
+        let check = Check::of(request, source).with_stored_version(VersionLookup::Version(version));
         check.require(read)?;
     }
     authorize_inherited(request, Object { key, ..source }, &version.attributes)

@@ -65,7 +65,7 @@ struct Details {
     error: Option<Cow<'static, str>>,
     decisions: Vec<AuditDecision>,
     /// Set once the event of a request with several keys has been logged. Later refusals go here.
-    late: Option<LateRefusals>,
+    late_refusals: Option<LateRefusals>,
 }
 
 /// Collects the refusals of GetObjects, which authorizes most keys while it streams its response.
@@ -201,9 +201,9 @@ impl Trail {
     /// Records a decision, replacing an earlier one on the same action and resource.
     fn add_decision(&self, action: &str, resource: &str, allowed: bool, reason: String) {
         self.update(|details| {
-            let decisions = match &mut details.late {
+            let decisions = match &mut details.late_refusals {
                 Some(_) if allowed => return,
-                Some(late) => &mut late.event.decisions,
+                Some(late_refusals) => &mut late_refusals.event.decisions,
                 None => &mut details.decisions,
             };
             if let Some(same) = decisions
@@ -351,7 +351,7 @@ impl AuditEntry<'_> {
             event.detail = Some("refusals after the response began".to_owned());
             let log = self.log.clone();
             self.trail
-                .update(|it| it.late = Some(LateRefusals { log, event }));
+                .update(|it| it.late_refusals = Some(LateRefusals { log, event }));
         }
         position
     }
@@ -359,17 +359,17 @@ impl AuditEntry<'_> {
     fn event(&self, details: Details, response: Option<(StatusCode, &HeaderMap)>) -> AuditEvent {
         let header = |name| response.and_then(|(_, headers)| headers.get(name));
         let (client, tls) = details.client.or(self.peer).unzip();
-        let bearer = details
+        let token_principal = details
             .web_identity
             .map(|(provider, subject)| AuditPrincipal {
                 provider: Some(provider),
                 subject: Some(subject),
                 ..AuditPrincipal::default()
             });
-        let is_known = details.error.as_deref() == Some("SignatureDoesNotMatch");
+        let is_existing_key = details.error.as_deref() == Some("SignatureDoesNotMatch");
         let claimed_key = details
             .claimed_key
-            .filter(|it| is_known || is_generated_id(it));
+            .filter(|it| is_existing_key || is_generated_id(it));
         let version_id = header(header::VERSION_ID).and_then(|it| it.to_str().ok());
         let user_agent = self.user_agent.as_ref().map(HeaderValue::as_bytes);
         // Omit the arguments of a failed request, which may have failed because a secret was in the
@@ -401,7 +401,7 @@ impl AuditEntry<'_> {
             },
             group: details.group,
             share: details.share.map(|it| *it),
-            principal: sender.map(principal_of).or(bearer),
+            principal: sender.map(principal_of).or(token_principal),
             access_key: details
                 .identity
                 .map(|it| it.access_key_id.clone())

@@ -105,15 +105,15 @@ impl Recent {
         self.traced_until_ms
             .store(now_ms + TRACE_MS, Ordering::Relaxed);
         let mut parts = cursor.split('.').filter_map(|it| it.split_once('-'));
-        let own = parts
+        let cursor_position = parts
             .find(|(id, _)| *id == self.id)
             .and_then(|it| it.1.parse().ok());
         let ring = self.traced.lock();
         let end = ring.first + ring.lines.len() as u64;
-        let wanted = own.unwrap_or(end).min(end);
-        let mut next = wanted.max(ring.first);
+        let requested_position = cursor_position.unwrap_or(end).min(end);
+        let mut next = requested_position.max(ring.first);
         let mut page = TracePage {
-            missed: next - wanted,
+            missed: next - requested_position,
             ..TracePage::default()
         };
         let lines: Vec<Bytes> = ring

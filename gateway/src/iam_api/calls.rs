@@ -95,11 +95,11 @@ impl<'a> Request<'a> {
     fn route(self) -> Call<'a> {
         self.on_users()
             .or_else(|| self.on_groups())
-            .or_else(|| self.on_holders())
+            .or_else(|| self.on_inline_and_attached_policies())
             .or_else(|| self.on_policies())
             .or_else(|| self.on_keys())
-            .or_else(|| self.on_roles())
-            .or_else(|| self.on_providers())
+            .or_else(|| self.dispatch_role_call())
+            .or_else(|| self.dispatch_provider_call())
     }
 
     fn on_users(self) -> Call<'a> {
@@ -135,7 +135,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    fn on_holders(self) -> Call<'a> {
+    fn on_inline_and_attached_policies(self) -> Call<'a> {
         let Self { session, form, .. } = self;
         let name = move || form.required("PolicyName");
         let arn = move || form.required("PolicyArn");
@@ -282,7 +282,7 @@ impl<'a> Request<'a> {
             None | Some("All") => PolicyScope::All,
             Some("AWS") => PolicyScope::BuiltIn,
             Some("Local") => PolicyScope::Local,
-            Some(_) => return Err(one_of("Scope", "All, AWS or Local")),
+            Some(_) => return Err(invalid_value("Scope", "All, AWS or Local")),
         };
         let (only_attached, boundaries) =
             (self.form.flag("OnlyAttached")?, self.wants_boundaries()?);
@@ -298,7 +298,7 @@ impl<'a> Request<'a> {
             None => &["User", "Group", "Role"],
             Some(kind @ ("User" | "Group" | "Role")) => &[kind],
             Some("LocalManagedPolicy" | "AWSManagedPolicy") => &[],
-            Some(_) => return Err(one_of("EntityFilter", "User, Group or Role")),
+            Some(_) => return Err(invalid_value("EntityFilter", "User, Group or Role")),
         };
         let arn = self.form.required("PolicyArn")?;
         let mut page = self
@@ -349,14 +349,14 @@ impl<'a> Request<'a> {
         let number = self.form.required("VersionId")?.strip_prefix('v');
         number
             .and_then(|it| it.parse().ok())
-            .ok_or_else(|| one_of("VersionId", "v followed by a number, such as v1"))
+            .ok_or_else(|| invalid_value("VersionId", "v followed by a number, such as v1"))
     }
 
     fn status(self) -> Result<KeyStatus> {
         match self.form.required("Status")? {
             "Active" => Ok(KeyStatus::Active),
             "Inactive" => Ok(KeyStatus::Inactive),
-            _ => Err(one_of("Status", "Active or Inactive")),
+            _ => Err(invalid_value("Status", "Active or Inactive")),
         }
     }
 
@@ -364,7 +364,7 @@ impl<'a> Request<'a> {
         match self.form.get("PolicyUsageFilter") {
             None | Some("PermissionsPolicy") => Ok(false),
             Some("PermissionsBoundary") => Ok(true),
-            Some(_) => Err(one_of(
+            Some(_) => Err(invalid_value(
                 "PolicyUsageFilter",
                 "PermissionsPolicy or PermissionsBoundary",
             )),
@@ -372,6 +372,6 @@ impl<'a> Request<'a> {
     }
 }
 
-fn one_of(parameter: &str, values: &str) -> IamError {
+fn invalid_value(parameter: &str, values: &str) -> IamError {
     IamError::Validation(format!("{parameter} must be {values}."))
 }

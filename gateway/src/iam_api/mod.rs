@@ -153,7 +153,7 @@ impl IamApi {
             trail.claimed_key(access_key);
         }
         let body = read_body(body).await;
-        let is_unread = body.is_err();
+        let is_body_unread = body.is_err();
         let outcome = match body {
             Ok(body) => {
                 let call = Box::pin(self.call(service, head, &body, request_id));
@@ -180,7 +180,7 @@ impl IamApi {
         ) {
             cors::expose_to_any_origin(response.headers_mut(), &origin, Cookies::Refused);
         }
-        if is_unread && head.version < Version::HTTP_2 {
+        if is_body_unread && head.version < Version::HTTP_2 {
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -211,7 +211,7 @@ impl IamApi {
     ) -> Result<Response<ResponseBody>, Fault> {
         let (connection, trail) = (connection_of(head), Trail::of(head));
         let form = Form::parse(head.uri.query().unwrap_or_default(), body);
-        let begin = |form| {
+        let record_action = |form| {
             let action = action_of(service, form)?;
             Span::current().record("operation", format!("{}:{action}", service.name()).as_str());
             trail.operation(service.audited(), action.to_owned());
@@ -222,7 +222,7 @@ impl IamApi {
         if let (Service::Sts, Ok(form)) = (service, &form)
             && form.get("Action") == Some(sts::WEB_IDENTITY)
         {
-            let action = begin(form)?;
+            let action = record_action(form)?;
             let result = sts::web_identity(&self.iam, form, &connection).await?;
             let document = xml::response(service, action, result, request_id);
             return Ok(respond(StatusCode::OK, document, request_id));
@@ -231,7 +231,7 @@ impl IamApi {
         let parsed = form
             .as_ref()
             .map_err(|error| Fault::client(error.code(), error.to_string()));
-        let call = parsed.and_then(|form| Ok((begin(form)?, form)));
+        let call = parsed.and_then(|form| Ok((record_action(form)?, form)));
         let (credentials, clock) = (Arc::clone(&self.credentials), Arc::clone(self.iam.clock()));
         // These services are global: `authenticate_body` accepts every region.
         let verifier = Verifier::new(service.name(), "us-east-1", credentials, clock);

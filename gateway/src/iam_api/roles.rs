@@ -18,7 +18,7 @@ const PROFILE_NAME: &str = "InstanceProfileName";
 const PROVIDER_ARN: &str = "OpenIDConnectProviderArn";
 
 impl<'a> Request<'a> {
-    pub(super) fn on_roles(self) -> Call<'a> {
+    pub(super) fn dispatch_role_call(self) -> Call<'a> {
         let Self { session, form, .. } = self;
         let name = move || form.required("RoleName");
         calls!(self.action, {
@@ -70,7 +70,7 @@ impl<'a> Request<'a> {
             .await
     }
 
-    pub(super) fn on_providers(self) -> Call<'a> {
+    pub(super) fn dispatch_provider_call(self) -> Call<'a> {
         let Self { session, form, .. } = self;
         calls!(self.action, {
             "CreateOpenIDConnectProvider" => self.create_provider().await?,
@@ -186,8 +186,8 @@ fn profile(xml: &mut XmlWriter, record: &IamRole) {
         ),
     );
     xml::date(xml, "CreateDate", record.created_ms);
-    let held = (record.instance_profile == Some(WithRole)).then_some(record);
-    xml::members(xml, "Roles", held, role);
+    let attached_role = (record.instance_profile == Some(WithRole)).then_some(record);
+    xml::members(xml, "Roles", attached_role, role);
 }
 
 fn tagged_role(xml: &mut XmlWriter, record: &IamRole) {

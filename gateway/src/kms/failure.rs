@@ -17,8 +17,8 @@ struct Causes {
 }
 
 impl RecentFailure {
-    pub(crate) fn record(&self, cause: String, lasts: Duration) {
-        self.0.lock().request_failure = Some((Instant::now() + lasts, cause));
+    pub(crate) fn record(&self, cause: String, valid_for: Duration) {
+        self.0.lock().request_failure = Some((Instant::now() + valid_for, cause));
     }
 
     /// Records the result of a periodic check. It stays valid until the next check.

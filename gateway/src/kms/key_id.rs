@@ -53,13 +53,13 @@ impl KmsKeyName {
     /// the key belongs to that account. Otherwise it belongs to the first account, which is the
     /// operator's.
     pub fn arn(&self, region: &str) -> String {
-        let named = self
+        let account = self
             .0
             .split_once('-')
             .and_then(|(id, _)| AccountId::parse(id));
         format!(
             "arn:aws:kms:{region}:{}:key/{self}",
-            named.unwrap_or(AccountId::FIRST)
+            account.unwrap_or(AccountId::FIRST)
         )
     }
 }

@@ -38,7 +38,7 @@ const MAX_CACHED: usize = 50_000;
 const DEADLINE: Duration = Duration::from_secs(6);
 /// If a lookup takes this long to fail, further calls fail immediately for the same duration.
 /// Otherwise a GetObjects of 5,000 keys would wait for hundreds of timeouts.
-const HANG_THRESHOLD: Duration = Duration::from_secs(2);
+const SLOW_FAILURE_THRESHOLD: Duration = Duration::from_secs(2);
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a key service returned no key. The message is meant for the log.
@@ -106,7 +106,7 @@ pub struct Kms {
     default_key: Option<String>,
     cache_time: Duration,
     cache: Mutex<HashMap<CacheKey, Cached>>,
-    hang: RecentFailure,
+    slow_failure: RecentFailure,
     metrics: Metrics,
 }
 
@@ -125,7 +125,7 @@ impl Kms {
             default_key,
             cache_time,
             cache: Mutex::default(),
-            hang: RecentFailure::default(),
+            slow_failure: RecentFailure::default(),
             metrics,
         });
         let (service, failure) = (Arc::clone(&kms.service), kms.failure.clone());
@@ -161,9 +161,10 @@ impl Kms {
         let began = Instant::now();
         let found = timeout(DEADLINE, lookup).await.unwrap_or_else(timed_out);
         if let Err(KmsError::Unavailable(cause)) = &found
-            && began.elapsed() >= HANG_THRESHOLD
+            && began.elapsed() >= SLOW_FAILURE_THRESHOLD
         {
-            self.hang.record(cause.clone(), HANG_THRESHOLD);
+            self.slow_failure
+                .record(cause.clone(), SLOW_FAILURE_THRESHOLD);
         }
         match &found {
             Err(_) => self.evict(&id, &entry),
@@ -183,7 +184,7 @@ impl Kms {
         name: &KmsKeyName,
         wrapped: Option<&str>,
     ) -> Result<Arc<ObjectKey>, KmsError> {
-        if let Some(cause) = self.hang.cause() {
+        if let Some(cause) = self.slow_failure.cause() {
             return Err(KmsError::Unavailable(cause));
         }
         let key = match wrapped.map(str::to_owned) {

@@ -71,7 +71,7 @@ async fn after_a_hang_the_service_is_not_called_for_a_while_and_cached_keys_stil
     let works = async |wrapped| kms.object_key(&name, wrapped).await.is_ok();
     assert!(works(Some("cached")).await && !works(None).await);
     assert!(works(Some("cached")).await && !works(Some("other")).await);
-    sleep(HANG_THRESHOLD).await;
+    sleep(SLOW_FAILURE_THRESHOLD).await;
     assert!(works(Some("other")).await);
 }
 

@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 use super::{KeyService, KmsError, KmsKeyName, ObjectKey, RecentFailure};
 
-const ALLOWANCE: Allowance = Allowance {
+const ALLOWED_ADDRESSES: Allowance = Allowance {
     private: true,
     loopback: true,
     link_local: false,
@@ -98,7 +98,7 @@ impl Vault {
             .header("x-vault-token", token);
         let body = body.map(|it| it.to_string()).unwrap_or_default();
         let response = fetch_following(
-            (&url, &self.wire, ALLOWANCE),
+            (&url, &self.wire, ALLOWED_ADDRESSES),
             request,
             body.into(),
             Credentials::EveryOrigin,

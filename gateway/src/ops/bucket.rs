@@ -35,7 +35,7 @@ use super::error::{Target, corrupt, metadata_failure, provoked};
 use super::tags;
 
 /// The region in which AWS lets an owner repeat CreateBucket without an error.
-const FIRST_REGION: &str = "us-east-1";
+const US_EAST_1: &str = "us-east-1";
 
 /// Maximum number of buckets in one page, as on AWS.
 const MAX_BUCKETS: u32 = 10_000;
@@ -93,7 +93,7 @@ impl Handler {
             && input
                 .ownership
                 .is_none_or(|it| it == existing.access.ownership);
-        if self.region.as_str() == FIRST_REGION && is_as_requested {
+        if self.region.as_str() == US_EAST_1 && is_as_requested {
             return Ok(());
         }
         Err(conflict(ErrorCode::BucketAlreadyOwnedByYou))
@@ -171,15 +171,15 @@ impl Handler {
                 ..ListBucketsOutput::default()
             });
         }
-        let page = input.max_buckets.unwrap_or(MAX_BUCKETS).min(MAX_BUCKETS) as usize;
+        let page_size = input.max_buckets.unwrap_or(MAX_BUCKETS).min(MAX_BUCKETS) as usize;
         // Truncating the marker at a NUL does not change which names sort after it.
         let after = input.after.as_ref().and_then(|it| it.split('\0').next());
         let mut after = after.map(str::to_owned);
         let mut buckets: Vec<BucketEntry> = Vec::new();
-        let sees_all = crate::access::may_list_all_buckets(&self.request);
+        let may_list_all = crate::access::may_list_all_buckets(&self.request);
         // One extra entry shows whether another page follows. Several queries may be needed,
         // because the caller may see only a few of the buckets.
-        while buckets.len() <= page {
+        while buckets.len() <= page_size {
             let found = self
                 .metadata
                 .buckets_of(account.id, prefix, after.as_deref(), BUCKETS_PER_QUERY)
@@ -188,7 +188,7 @@ impl Handler {
             for bucket in &found {
                 let entry = self.bucket_entry(bucket)?;
                 if self.request.is_within_key_limit(&bucket.name)
-                    && (sees_all || crate::access::may_see_bucket(&self.request, &bucket.name))
+                    && (may_list_all || crate::access::may_see_bucket(&self.request, &bucket.name))
                 {
                     buckets.push(entry);
                 }
@@ -198,13 +198,13 @@ impl Handler {
             }
             after = found.last().map(|last| last.name.clone());
         }
-        if !sees_all && buckets.is_empty() && input.after.is_none() && prefix.is_empty() {
+        if !may_list_all && buckets.is_empty() && input.after.is_none() && prefix.is_empty() {
             let message = "The caller may list no bucket, and lacks s3:ListAllMyBuckets.";
             return Err(S3Error::message(ErrorCode::AccessDenied, message));
         }
-        let more = buckets.len() > page;
-        buckets.truncate(page);
-        let last = buckets.last().filter(|_| more);
+        let is_truncated = buckets.len() > page_size;
+        buckets.truncate(page_size);
+        let last = buckets.last().filter(|_| is_truncated);
         let next_after = last.map(|last| last.name.as_str().to_owned());
         Ok(ListBucketsOutput {
             owner,
@@ -229,11 +229,11 @@ impl Handler {
             VersioningStatus::Enabled => Versioning::Enabled,
             VersioningStatus::Suspended => Versioning::Suspended,
         };
-        let switched = self
+        let result = self
             .metadata
             .set_versioning(input.bucket.as_str(), versioning)
             .await;
-        switched.map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        result.map_err(|e| Target::bucket(&input.bucket).error(e))?;
         Ok(PutBucketVersioningOutput {})
     }
 

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_with_an_object_comes_back() {
+    fn attributes_round_trip_through_their_stored_form() {
         let attributes = ObjectAttributes {
             content: ContentHeaders {
                 content_type: Some("text/plain".to_owned()),
@@ -358,9 +358,9 @@ mod tests {
     }
 
     #[test]
-    fn only_ids_that_were_given_out_are_looked_up() {
-        let given = ["null", "0123456789abcdef0123456789abcdef"];
-        for text in given {
+    fn malformed_version_and_upload_ids_are_rejected() {
+        let valid_ids = ["null", "0123456789abcdef0123456789abcdef"];
+        for text in valid_ids {
             let id = VersionId::parse(text).unwrap();
             assert_eq!(
                 stored_version_id(&id, BucketMode::default()).unwrap().0,
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_can_not_be_is_an_internal_error() {
+    fn corrupt_stored_values_are_internal_errors() {
         let checksum = StoredChecksum {
             algorithm: "MD4".to_owned(),
             value: "AAAAAQ==".to_owned(),

@@ -76,8 +76,10 @@ impl Handler {
                 && input.source.key == input.key;
             let chosen = match stored {
                 // A copy onto itself keeps the object's KMS key, unless the request or the bucket names an encryption.
-                Some(Encryption::Kms(own)) if chosen == ChosenEncryption::Plain && is_itself => {
-                    &self.with_same_kms_key(own, &target).await?
+                Some(Encryption::Kms(source_kms))
+                    if chosen == ChosenEncryption::Plain && is_itself =>
+                {
+                    &self.with_same_kms_key(source_kms, &target).await?
                 }
                 _ => chosen.for_copy_of(stored),
             };
@@ -92,10 +94,10 @@ impl Handler {
             let attributes = Self::copied_attributes(&input, &found, None);
             let object = Candidate::new(input.key.as_bytes(), &attributes, found.version.size);
             let plan = self.plan(policy.clone(), &bucket, &object)?;
-            let all = 0..found.version.size;
+            let full_range = 0..found.version.size;
             if !can_share
                 || found.version.is_at_source()
-                || !self.is_protected(&plan, &found, all, target).await?
+                || !self.is_protected(&plan, &found, full_range, target).await?
             {
                 match self
                     .copy_bytes(&input, &found, &plan, chosen, access.clone())
@@ -275,17 +277,17 @@ impl Handler {
         let stored = stored.map(convert::object_checksum).transpose()?;
         let stored =
             stored.filter(|it| wanted.is_none_or(|wanted| wanted == it.checksum.algorithm));
-        let of_all_bytes = match &stored {
+        let full_object_checksum = match &stored {
             Some(it) if it.kind == ChecksumType::Composite => {
                 self.combined_checksum(&found.version, it).await?
             }
             stored => stored.clone(),
         };
-        match (of_all_bytes, wanted) {
+        match (full_object_checksum, wanted) {
             (None, Some(wanted)) => {
                 Ok(self.compute_checksum(input, found, wanted).await?.map(Some))
             }
-            (of_all_bytes, _) => Ok(Some(of_all_bytes.or(stored))),
+            (full_object_checksum, _) => Ok(Some(full_object_checksum.or(stored))),
         }
     }
 
@@ -308,11 +310,11 @@ impl Handler {
                 len_bytes: part.size,
             });
         }
-        let is_whole = parts.iter().map(|part| part.size).sum::<u64>() == version.size;
+        let has_all_parts = parts.iter().map(|part| part.size).sum::<u64>() == version.size;
         let joined = full_object(composite.checksum.algorithm, &checksums);
         Ok(joined
             .ok()
-            .filter(|_| is_whole)
+            .filter(|_| has_all_parts)
             .map(ObjectChecksum::full_object))
     }
 
@@ -326,7 +328,7 @@ impl Handler {
         key: Option<&CustomerKey>,
     ) -> Result<Option<ByteStream>, S3Error> {
         let target = Target::object(&source.bucket, &source.key, source.version_id.as_ref());
-        let is_all = range == (0..found.version.size);
+        let is_whole_object = range == (0..found.version.size);
         let key = self.key_of_read(&found.version, key, &target).await?;
         let opened = self
             .open(self.start_read(), &found.version, range, key.as_ref())
@@ -334,7 +336,7 @@ impl Handler {
         let Some(bytes) = opened.map_err(|failure| failure.of(&target))? else {
             return Ok(None);
         };
-        if !is_all {
+        if !is_whole_object {
             return Ok(Some(bytes));
         }
         let (bucket, key) = (source.bucket.as_str(), source.key.as_str());
@@ -351,8 +353,11 @@ impl Handler {
         found: &FoundObject,
         algorithm: ChecksumAlgorithm,
     ) -> Result<Option<ObjectChecksum>, S3Error> {
-        let all = 0..found.version.size;
-        let Some(mut body) = self.source_bytes(&input.source, found, all, None).await? else {
+        let full_range = 0..found.version.size;
+        let Some(mut body) = self
+            .source_bytes(&input.source, found, full_range, None)
+            .await?
+        else {
             return Ok(None);
         };
         let mut hasher = ChecksumHasher::new(algorithm);

@@ -99,9 +99,9 @@ impl DataProbe {
                 Some(Unpublished::of(&receipt)),
                 self.read(receipt).await.map_err(DataFault::Read),
             ),
-            Err(PutError::Quorum(lost)) => (
-                Unpublished::left_by(&lost),
-                Err(DataFault::Write(lost.to_string())),
+            Err(PutError::Quorum(quorum_error)) => (
+                Unpublished::left_by(&quorum_error),
+                Err(DataFault::Write(quorum_error.to_string())),
             ),
             Err(error) => (None, Err(DataFault::Write(error.to_string()))),
         }
@@ -125,12 +125,13 @@ impl DataProbe {
     }
 
     async fn delete(&self, written: Vec<(DriveId, FragmentId)>) {
-        let mut all = written.clone();
-        all.append(&mut self.leftovers.lock());
-        let deletion = tokio::time::timeout(DELETE_TIMEOUT, self.blobs.delete(all.clone())).await;
+        let mut to_delete = written.clone();
+        to_delete.append(&mut self.leftovers.lock());
+        let deletion =
+            tokio::time::timeout(DELETE_TIMEOUT, self.blobs.delete(to_delete.clone())).await;
         let deleted = deletion.unwrap_or_default().gone;
-        all.retain(|it| written.contains(it) || !deleted.contains(it));
-        all.truncate(MAX_LEFTOVERS);
-        self.leftovers.lock().extend(all);
+        to_delete.retain(|it| written.contains(it) || !deleted.contains(it));
+        to_delete.truncate(MAX_LEFTOVERS);
+        self.leftovers.lock().extend(to_delete);
     }
 }

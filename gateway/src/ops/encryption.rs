@@ -113,12 +113,12 @@ impl Handler {
     ) -> Result<ChosenEncryption, S3Error> {
         let bucket_default = bucket_encryption(bucket)?;
         let bucket_kms = bucket_default.as_ref().and_then(|it| it.kms.as_ref());
-        let with_kms = |mut requested: KmsRequest| {
+        let kms_encryption = |mut requested: KmsRequest| {
             requested.key_id = requested.key_id.or_else(|| bucket_kms?.key_id.clone());
             Box::pin(self.new_kms_encryption(requested, object))
         };
         match requested {
-            WriteEncryption::Kms(requested) => with_kms(requested.clone()).await,
+            WriteEncryption::Kms(requested) => kms_encryption(requested.clone()).await,
             // An object that is imported from another S3 service gets the bucket's KMS key,
             // whatever encryption the source used, so that this key controls access to it.
             WriteEncryption::BucketDefault | WriteEncryption::ServerKey
@@ -126,12 +126,12 @@ impl Handler {
                     && self.request.is_internal
                     && self.request.facts.is_server_copy =>
             {
-                with_kms(KmsRequest::default()).await
+                kms_encryption(KmsRequest::default()).await
             }
             // Internal writes (backups and the audit log) skip this arm and use a master key,
             // because recovery and requests must not depend on the key service.
             WriteEncryption::BucketDefault if bucket_kms.is_some() && !self.request.is_internal => {
-                with_kms(KmsRequest::default()).await
+                kms_encryption(KmsRequest::default()).await
             }
             WriteEncryption::ServerKey => Ok(ChosenEncryption::Server),
             WriteEncryption::CustomerKey(_)

@@ -101,8 +101,8 @@ impl<'a> Target<'a> {
                 ErrorCode::AccessDenied,
                 "This bucket is confined to other regions.",
             ),
-            MetadataError::BucketExists => self.of_bucket(ErrorCode::BucketAlreadyOwnedByYou),
-            MetadataError::BucketNotEmpty => self.of_bucket(ErrorCode::BucketNotEmpty),
+            MetadataError::BucketExists => self.bucket_error(ErrorCode::BucketAlreadyOwnedByYou),
+            MetadataError::BucketNotEmpty => self.bucket_error(ErrorCode::BucketNotEmpty),
             MetadataError::PreconditionFailed { condition } => {
                 S3Error::precondition_failed(condition)
             }
@@ -186,7 +186,7 @@ impl<'a> Target<'a> {
         S3Error::message(code, error.to_string()).with("BucketName", self.bucket.to_string())
     }
 
-    fn of_bucket(&self, code: ErrorCode) -> S3Error {
+    fn bucket_error(&self, code: ErrorCode) -> S3Error {
         S3Error::new(code).with("BucketName", self.bucket.as_str())
     }
 }
@@ -284,39 +284,44 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
             PutFailure::Busy,
             S3Error::new(ErrorCode::SlowDown).because(busy),
         ),
-        PutError::TooFewDrives(few) => {
-            let message = if few.full > 0 {
-                store_full_message(few.full)
-            } else if few.eligible >= few.needed {
-                unprotected_message(few.layout, few.protect)
+        PutError::TooFewDrives(shortage) => {
+            let message = if shortage.full > 0 {
+                store_full_message(shortage.full)
+            } else if shortage.eligible >= shortage.needed {
+                unprotected_message(shortage.layout, shortage.protect)
             } else {
                 format!(
                     "Not enough drives{}: a write with layout {} needs {}, and {} are available.",
-                    match few.class.is_default() {
+                    match shortage.class.is_default() {
                         true => String::new(),
-                        false => format!(" of class {}", few.class),
+                        false => format!(" of class {}", shortage.class),
                     },
-                    few.layout,
-                    few.needed,
-                    few.eligible
+                    shortage.layout,
+                    shortage.needed,
+                    shortage.eligible
                 )
             };
-            (PutFailure::Quorum, drives_failed(message).because(few))
+            (PutFailure::Quorum, drives_failed(message).because(shortage))
         }
-        PutError::Quorum(lost) => {
-            let reasons = lost.reasons.iter();
-            let full = reasons.filter(|it| it.reason.contains(Drive::FULL)).count();
-            let message = if full > 0 && lost.durable + full >= lost.needed {
-                store_full_message(full)
-            } else if lost.durable >= lost.needed {
-                unprotected_message(lost.layout, lost.protect)
+        PutError::Quorum(quorum_error) => {
+            let reasons = quorum_error.reasons.iter();
+            let full_drives = reasons.filter(|it| it.reason.contains(Drive::FULL)).count();
+            let message = if full_drives > 0
+                && quorum_error.durable + full_drives >= quorum_error.needed
+            {
+                store_full_message(full_drives)
+            } else if quorum_error.durable >= quorum_error.needed {
+                unprotected_message(quorum_error.layout, quorum_error.protect)
             } else {
                 format!(
                     "Drives failed during the write: layout {} needs {} fragments, and {} were written. Please retry.",
-                    lost.layout, lost.needed, lost.durable
+                    quorum_error.layout, quorum_error.needed, quorum_error.durable
                 )
             };
-            (PutFailure::Quorum, drives_failed(message).because(lost))
+            (
+                PutFailure::Quorum,
+                drives_failed(message).because(quorum_error),
+            )
         }
         bug @ (PutError::Empty | PutError::Layout(_)) => {
             (PutFailure::Internal, S3Error::internal(bug))
@@ -381,9 +386,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_is_refused_says_what_is_missing() {
+    fn too_few_drives_error_names_the_cause() {
         let message = |eligible, full| {
-            let few = holdfast_erasure::TooFewDrives {
+            let shortage = holdfast_erasure::TooFewDrives {
                 class: holdfast_types::DriveClass::DEFAULT,
                 layout: "4+2".parse().unwrap(),
                 protect: FailureDomain::Zone,
@@ -392,15 +397,15 @@ mod tests {
                 full,
                 reasons: Vec::new(),
             };
-            put_error(PutError::TooFewDrives(few)).1.to_string()
+            put_error(PutError::TooFewDrives(shortage)).1.to_string()
         };
-        for (eligible, full, said) in [
+        for (eligible, full, expected) in [
             (4, 2, "The store is full: 2 drives"),
             (8, 0, "the loss of any one zone"),
             (3, 0, "needs 5, and 3 are available"),
         ] {
             let message = message(eligible, full);
-            assert!(message.contains(said), "{message}");
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

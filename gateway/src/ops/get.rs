@@ -153,9 +153,9 @@ impl Handler {
                 .map_err(Failure::Source)?
                 .map(|body| (body, own_region.clone())));
         }
-        let has_first =
+        let contains_start =
             |slice: &LocatedSlice| (slice.start..slice.start + slice.len).contains(&range.start);
-        let slices = match first.filter(has_first) {
+        let slices = match first.filter(contains_start) {
             Some(first) => vec![first],
             None => {
                 let queried = range.start.saturating_add(SLICE_QUERY_BYTES);
@@ -163,10 +163,10 @@ impl Handler {
                 self.metadata.slices(version.uid, queried).boxed().await?
             }
         };
-        let Some(mapped) = slices.last().map(|slice| slice.start + slice.len) else {
+        let Some(mapped_end) = slices.last().map(|slice| slice.start + slice.len) else {
             return Ok(None);
         };
-        let last_known = slices.last().filter(|_| mapped < range.end);
+        let last_known = slices.last().filter(|_| mapped_end < range.end);
         let last_known = last_known.cloned().map(Box::new);
         // The stream moves its state for each block, so the state is boxed. Rare steps are boxed to
         // keep the futures small.
@@ -194,7 +194,7 @@ impl Handler {
         let region = current
             .map_or(own_region, |it| &it.slice.blob.placement.region)
             .clone();
-        let later = stream::unfold(Some(reading), |reading| async move {
+        let later_chunks = stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
             match reading.next().await {
                 Ok(Some(bytes)) => Some((Ok(bytes), Some(reading))),
@@ -208,7 +208,7 @@ impl Handler {
         });
         let sent = self.metrics.bytes_out.clone();
         let body = stream::once(async move { Ok(first) })
-            .chain(later)
+            .chain(later_chunks)
             .inspect(move |piece| {
                 // Keep the read registered until the body is dropped, not just until its last
                 // chunk.
@@ -344,7 +344,7 @@ impl ReadState {
     /// Returns the next chunk, or `None` at the end of the range.
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.at < self.end {
-            self.use_arrived_copies();
+            self.switch_to_local_copies();
             let Some(current) = &mut self.current else {
                 let slice = self.slices.next(&self.gateway).await;
                 let slice = slice.ok_or(Failure::Hole { at: self.at })?;
@@ -354,13 +354,13 @@ impl ReadState {
                 }
                 match self.begin(slice, PlacementReloaded::No) {
                     Err(Failure::Key(UnwrapKeyError::MasterKey(_))) => {
-                        self.begin_rewrapped().boxed().await?
+                        self.reload_and_open_slice().boxed().await?
                     }
-                    begun => begun?,
+                    result => result?,
                 }
                 continue;
             };
-            if self.slices.is_reached(&self.gateway, self.at) {
+            if self.slices.needs_announcing(&self.gateway, self.at) {
                 let announce = self.slices.announce(&self.gateway, self.at, self.end);
                 announce.boxed().await;
             }
@@ -383,7 +383,7 @@ impl ReadState {
 
     /// If the read uses blobs in another region, switches to any copies of them that have since
     /// been replicated to this region.
-    fn use_arrived_copies(&mut self) {
+    fn switch_to_local_copies(&mut self) {
         let metadata = &self.gateway.metadata;
         let own_region = metadata.region();
         // A local copy that could not be read is not tried again.
@@ -455,7 +455,7 @@ impl ReadState {
 
     /// Reloads the current slice and opens it. This handles a data key that was rewrapped, and
     /// whose old master key was removed, after the slice was loaded.
-    async fn begin_rewrapped(&mut self) -> Result<(), Failure> {
+    async fn reload_and_open_slice(&mut self) -> Result<(), Failure> {
         let slices = self
             .gateway
             .metadata

@@ -24,9 +24,9 @@ use crate::ops::error::Target;
 
 impl Handler {
     pub(crate) async fn list_history(&self, input: &HistoryInput) -> Result<HistoryPage, S3Error> {
-        let (context, failed) = (
+        let (context, to_s3_error) = (
             self.bucket_context(&input.bucket).await?,
-            failure(&input.bucket),
+            error_converter(&input.bucket),
         );
         let (request, bucket, path) = (&self.request, &context.bucket, input.path.as_str());
         let mut page = if is_folder(path) {
@@ -42,7 +42,7 @@ impl Handler {
                 .key_history(bucket, path.as_bytes(), with_versions)
                 .await
         }
-        .map_err(&failed)?;
+        .map_err(&to_s3_error)?;
         page.entries.retain_mut(|entry| {
             let is_allowed = access::check_history_of(request, &context, &entry.key).is_ok();
             // A deleted folder is represented by one of the objects in it. If the caller may not
@@ -60,20 +60,20 @@ impl Handler {
                 .map(|it| self.shown_author(it, &context));
             is_allowed || entry.folder.is_some()
         });
-        let history = self.metadata.history(bucket).await.map_err(failed)?;
+        let history = self.metadata.history(bucket).await.map_err(to_s3_error)?;
         (page.window_seconds, page.window_from_ms) =
             (history.settings.window_seconds, history.window_from_ms);
         Ok(page)
     }
 
-    fn shows_history_of(&self, bucket: &BucketContext, key: &str) -> bool {
+    fn may_read_history_of(&self, bucket: &BucketContext, key: &str) -> bool {
         access::check_history_of(&self.request, bucket, key).is_ok()
     }
 
     /// Removes from a restore's report the keys whose history the caller may not read.
     fn shown_restore(&self, mut restore: Restore, bucket: &BucketContext) -> Restore {
         let keys = &mut restore.skipped_keys;
-        keys.retain(|it| self.shows_history_of(bucket, &it.key));
+        keys.retain(|it| self.may_read_history_of(bucket, &it.key));
         restore
     }
 
@@ -98,9 +98,9 @@ impl Handler {
         &self,
         input: HistoryWindowInput,
     ) -> Result<(), S3Error> {
-        let (context, failed) = (
+        let (context, to_s3_error) = (
             self.bucket_context(&input.bucket).await?,
-            failure(&input.bucket),
+            error_converter(&input.bucket),
         );
         self.request
             .trail
@@ -109,7 +109,7 @@ impl Handler {
             .metadata
             .history(&context.bucket)
             .await
-            .map_err(&failed)?
+            .map_err(&to_s3_error)?
             .settings;
         // Shortening the window destroys history. It therefore needs the permission to delete
         // snapshots, which a bucket policy can't grant.
@@ -133,7 +133,7 @@ impl Handler {
         self.metadata
             .set_history(&context.bucket.name, new, Some(old))
             .await
-            .map_err(failed)
+            .map_err(to_s3_error)
     }
 
     pub(crate) async fn preview_restore(
@@ -151,25 +151,26 @@ impl Handler {
             .preview_restore(&context.bucket, &restore, &from)
             .await;
         let (page, now_ms) = (
-            page.map_err(failure(&input.bucket))?,
+            page.map_err(error_converter(&input.bucket))?,
             self.metadata.now_ms(),
         );
         let planned = |entry: &DiffEntry| {
-            let mut both = entry.from.iter().zip(&entry.to);
-            let is_weaker =
-                both.any(|(from, to)| loses_encryption(&from.attributes, &to.attributes));
+            let mut restored_and_current = entry.from.iter().zip(&entry.to);
+            let would_lose_encryption = restored_and_current
+                .any(|(from, to)| loses_encryption(&from.attributes, &to.attributes));
             let denial =
                 access::check_restored_key(identity, &context, &requester, now_ms, entry).err();
             PlannedKey {
                 key: String::from_utf8_lossy(&entry.key).into_owned(),
                 restored_size: entry.from.as_ref().map(|it| it.size),
                 current_size: entry.to.as_ref().map(|it| it.size),
-                skipped: denial.or_else(|| is_weaker.then(|| ENCRYPTED_SINCE.to_owned())),
+                skipped: denial
+                    .or_else(|| would_lose_encryption.then(|| ENCRYPTED_SINCE.to_owned())),
             }
         };
         // A key that the restore would change is always shown.
         let is_shown =
-            |it: &PlannedKey| it.skipped.is_none() || self.shows_history_of(&context, &it.key);
+            |it: &PlannedKey| it.skipped.is_none() || self.may_read_history_of(&context, &it.key);
         Ok(RestorePreview {
             entries: page.entries.iter().map(planned).filter(is_shown).collect(),
             next: page.next.map(|it| it.to_string()),
@@ -177,9 +178,9 @@ impl Handler {
     }
 
     pub(crate) async fn start_restore(&self, input: HistoryInput) -> Result<Restore, S3Error> {
-        let (context, failed) = (
+        let (context, to_s3_error) = (
             self.bucket_context(&input.bucket).await?,
-            failure(&input.bucket),
+            error_converter(&input.bucket),
         );
         let (_, requester) = access::requester(&self.request, &context)?;
         access::authorize_restore_of(&self.request, &context, &input.path)?;
@@ -187,13 +188,17 @@ impl Handler {
             .metadata
             .history(&context.bucket)
             .await
-            .map_err(&failed)?;
+            .map_err(&to_s3_error)?;
         // Without a window, the restore takes a snapshot so that it can be undone.
         if history.settings.window_seconds.is_none() && input.point.is_some() {
             access::authorize_also(&self.request, OperationKind::CreateSnapshot, &context)?;
         }
         let restore = restore_request(&input, requester, self.origin.clone());
-        let restore = self.metadata.start_restore(restore).await.map_err(failed)?;
+        let restore = self
+            .metadata
+            .start_restore(restore)
+            .await
+            .map_err(to_s3_error)?;
         let (trail, point) = (&self.request.trail, restore.point.as_str());
         trail.argument("path", input.path.into());
         trail.argument("point", point.into());
@@ -209,7 +214,7 @@ impl Handler {
             .metadata
             .newest_restore(context.bucket.id)
             .await
-            .map_err(failure(&input.bucket))?
+            .map_err(error_converter(&input.bucket))?
             .map(|it| self.shown_restore(it, &context));
         // The report names keys, and the caller was authorized only for `input.path`. So return
         // only a restore within that path.
@@ -233,7 +238,7 @@ impl Handler {
         let cancelled = self
             .metadata
             .cancel_restore(&context.bucket.name, Some(restore.undo_snapshot));
-        let cancelled = cancelled.await.map_err(failure(&input.bucket))?;
+        let cancelled = cancelled.await.map_err(error_converter(&input.bucket))?;
         Ok(self.shown_restore(cancelled, &context))
     }
 }
@@ -265,7 +270,7 @@ fn cursor(input: &HistoryInput) -> Result<DiffCursor, S3Error> {
 /// Returns a function that converts metadata errors. An unknown snapshot or a time outside the
 /// window is reported as such. Only requests that name a past state in place of a bucket get
 /// `NoSuchBucket` for them.
-fn failure(bucket: &BucketName) -> impl Fn(MetadataError) -> S3Error {
+fn error_converter(bucket: &BucketName) -> impl Fn(MetadataError) -> S3Error {
     move |error| match error {
         MetadataError::History(HistoryError::OutsideWindow(message)) => {
             S3Error::invalid_request(message)

@@ -141,21 +141,22 @@ impl Handler {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|it| it.key().as_str());
         let keys: Vec<_> = writes.chunk_by(|a, b| a.key() == b.key()).collect();
-        let each = stream::iter(0..keys.len())
-            .map(|index| self.import_key_before(name, bucket, keys[index]));
-        each.buffer_unordered(CONCURRENT_KEYS)
+        let imports =
+            stream::iter(0..keys.len()).map(|index| self.import_for_key(name, bucket, keys[index]));
+        imports
+            .buffer_unordered(CONCURRENT_KEYS)
             .boxed()
             .try_collect()
             .await
     }
 
-    async fn import_key_before(
+    async fn import_for_key(
         &self,
         name: &BucketName,
         bucket: &Bucket,
         writes: &[KeyWrite<'_>],
     ) -> Result<(), S3Error> {
-        let (source, mut has_all) = (self.source()?, false);
+        let (source, mut has_imported_all_versions) = (self.source()?, false);
         for &write in writes {
             let key = write.key().as_str();
             match write {
@@ -163,7 +164,7 @@ impl Handler {
                     if bucket.versioning != Versioning::Unversioned =>
                 {
                     // The versions of one key are imported once, however many of them are deleted.
-                    if !std::mem::replace(&mut has_all, true) {
+                    if !std::mem::replace(&mut has_imported_all_versions, true) {
                         source.copy_up(self, bucket.id, key, CopyUp::All).await?;
                     }
                     if bucket.object_lock != BucketLock::Off {
@@ -172,7 +173,7 @@ impl Handler {
                             .await?;
                     }
                 }
-                _ => self.import_before_one(name, bucket, write).await?,
+                _ => self.import_for_write(name, bucket, write).await?,
             }
             let id = match write {
                 KeyWrite::Replace(_, id, _) | KeyWrite::Update(_, id) => id.map(VersionId::as_str),
@@ -201,7 +202,7 @@ impl Handler {
         }
     }
 
-    async fn import_before_one(
+    async fn import_for_write(
         &self,
         name: &BucketName,
         bucket: &Bucket,

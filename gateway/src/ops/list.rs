@@ -77,7 +77,7 @@ impl Handler {
 /// Builds the metadata query. Returns `None` if the request asks for zero entries.
 pub(super) fn query(bucket: BucketId, filter: &ListFilter, after: &[u8]) -> Option<ListQuery> {
     let limit = filter.max_keys.min(MAX_KEYS) as usize;
-    let after = entry_of(filter, after);
+    let after = normalize_marker(filter, after);
     (limit > 0).then(|| ListQuery {
         bucket,
         prefix: filter.prefix.as_bytes().to_vec(),
@@ -90,7 +90,7 @@ pub(super) fn query(bucket: BucketId, filter: &ListFilter, after: &[u8]) -> Opti
 
 /// Returns the common prefix that contains the marker, or else the marker itself. The listing then
 /// continues after the whole prefix.
-fn entry_of<'m>(filter: &ListFilter, marker: &'m [u8]) -> &'m [u8] {
+fn normalize_marker<'m>(filter: &ListFilter, marker: &'m [u8]) -> &'m [u8] {
     let in_prefix = marker.strip_prefix(filter.prefix.as_bytes());
     let (Some(delimiter), Some(rest)) = (delimiter(filter), in_prefix) else {
         return marker;

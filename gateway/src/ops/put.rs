@@ -72,10 +72,10 @@ impl Handler {
         let chosen = self
             .encryption_of_write(bucket, &input.encryption, &target)
             .await?;
-        let is_cheaper_to_try = body.len <= SMALL_BODY_LEN
+        let skips_early_check = body.len <= SMALL_BODY_LEN
             && matches!(self.mode, WriteMode::Direct)
             && self.metadata.should_skip_early_condition_check();
-        if !is_cheaper_to_try {
+        if !skips_early_check {
             self.check_early(bucket, &input.key, &input.condition, target)
                 .await?;
         }

@@ -69,7 +69,7 @@ impl Unpublished {
             len: receipt.len,
             placement: receipt.placement.clone(),
         };
-        let late = receipt
+        let unfinished = receipt
             .debts
             .iter()
             .filter_map(|debt| Some((debt.drive?, debt.index)));
@@ -77,10 +77,10 @@ impl Unpublished {
             .strays
             .iter()
             .map(|stray| (stray.drive, stray.index));
-        let elsewhere = late
+        let outside_placement = unfinished
             .chain(strays)
             .map(|(drive, index)| (drive, location.fragment_id(index)));
-        let fragments = location.fragments().chain(elsewhere).collect();
+        let fragments = location.fragments().chain(outside_placement).collect();
         Self {
             blob: receipt.blob,
             fragments,
@@ -175,9 +175,9 @@ impl Handler {
             };
             Some(put?)
         };
-        let unpublished = receipts.as_ref().map(|(own, others)| {
+        let unpublished = receipts.as_ref().map(|(local_receipt, others)| {
             let others = others.iter().map(Unpublished::of);
-            others.fold(Unpublished::of(own), Unpublished::and)
+            others.fold(Unpublished::of(local_receipt), Unpublished::and)
         });
         let mut blob = receipts.map(new_blob);
         if let (Some(blob), Some(key)) = (&mut blob, &key) {
@@ -230,21 +230,21 @@ impl Handler {
         let policy = &plan.policy;
         let (blob, here) = (BlobId::generate(), self.metadata.region());
         let in_region = |region: &Region| PutSpec::new(blob, len, policy.scheme_in(region, len));
-        let own = in_region(here);
+        let local_spec = in_region(here);
         let (mut others, required_count) = plan.awaited_regions(here);
         if required_count == 0 {
-            return match self.blobs.put(own, body).await {
+            return match self.blobs.put(local_spec, body).await {
                 Ok(receipt) => Ok((receipt, Vec::new())),
                 Err(error) => Err(self.clean_up_failed_put(error, &[])),
             };
         }
         // Prefer regions that can accept the write now, and among those the nearest.
         others.sort_by_cached_key(|region| {
-            let is_unable = self.blobs.choose(&in_region(region)).is_err();
-            (is_unable, self.blobs.round_trip(region))
+            let is_unavailable = self.blobs.choose(&in_region(region)).is_err();
+            (is_unavailable, self.blobs.round_trip(region))
         });
         let others = others.iter().take(required_count).map(in_region);
-        let specs = std::iter::once(own).chain(others).collect();
+        let specs = std::iter::once(local_spec).chain(others).collect();
         match self.blobs.put_together(specs, body).await {
             Ok(mut receipts) => {
                 let others = receipts.split_off(1);
@@ -256,11 +256,11 @@ impl Handler {
             Err(MultiRegionPutError {
                 region,
                 error,
-                left,
+                left: leftovers,
             }) => {
                 let is_other_region = region != *here && !is_client_side(&error);
                 let cause = error.to_string();
-                let (failure, error) = self.clean_up_failed_put(error, &left);
+                let (failure, error) = self.clean_up_failed_put(error, &leftovers);
                 match is_other_region {
                     true => Err((failure, region_unavailable(&region, &cause))),
                     false => Err((failure, error)),
@@ -273,14 +273,14 @@ impl Handler {
     fn clean_up_failed_put(
         &self,
         error: PutError<S3Error>,
-        left: &[Receipt],
+        leftovers: &[Receipt],
     ) -> (PutFailure, S3Error) {
         let lost = match &error {
             PutError::Quorum(lost) => Unpublished::left_by(lost),
             _ => None,
         };
-        let left = left.iter().map(Unpublished::of);
-        self.discard(lost.into_iter().chain(left).reduce(Unpublished::and));
+        let leftovers = leftovers.iter().map(Unpublished::of);
+        self.discard(lost.into_iter().chain(leftovers).reduce(Unpublished::and));
         put_error(error)
     }
 
@@ -363,13 +363,13 @@ async fn finish_empty_body(
     Ok(())
 }
 
-fn new_blob((own, others): (Receipt, Vec<Receipt>)) -> NewBlob {
-    let (id, len) = (own.blob, own.len);
+fn new_blob((local_receipt, others): (Receipt, Vec<Receipt>)) -> NewBlob {
+    let (id, len) = (local_receipt.blob, local_receipt.len);
     let NewCopy {
         placement,
         debts,
         strays,
-    } = new_copy(own);
+    } = new_copy(local_receipt);
     NewBlob {
         id,
         len,

@@ -33,11 +33,11 @@ use crate::audit::Trail;
 use crate::ops::metadata_failure;
 
 /// Maximum length of a body that is buffered for a retry: 1 MiB plus its chunk signatures.
-const MAX_COPY_LEN: u32 = (1 << 20) + (16 << 10);
+const MAX_BUFFERED_BODY_LEN: u32 = (1 << 20) + (16 << 10);
 
 /// Memory for the buffered bodies of all requests. A request that finds no free space loads a fresh
 /// context.
-const ALL_COPIES_LEN: usize = 32 << 20;
+const ALL_BUFFERED_BODIES_LEN: usize = 32 << 20;
 
 const REFUSED: &str = "The request was refused";
 const FAILED_OVER: &str = "The request met a failover, and may or may not have taken effect";
@@ -48,7 +48,7 @@ pub(super) struct BodyBufferBudget(pub(super) Arc<Semaphore>);
 
 impl Default for BodyBufferBudget {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(scaled(ALL_COPIES_LEN))))
+        Self(Arc::new(Semaphore::new(scaled(ALL_BUFFERED_BODIES_LEN))))
     }
 }
 
@@ -107,7 +107,7 @@ async fn check_hold(
     metadata: &Metadata,
     head: &Parts,
     kind: Option<OperationKind>,
-    outcome: &str,
+    message_prefix: &str,
 ) -> Result<(), S3Error> {
     let applies = |hold: &Hold| match hold {
         Hold::NoDrives => !kind.is_some_and(is_bucket_setup),
@@ -124,7 +124,7 @@ async fn check_hold(
             .filter(applies)
     {
         let message = format!(
-            "{outcome}: {}. `holdfast admin status` shows the next step.",
+            "{message_prefix}: {}. `holdfast admin status` shows the next step.",
             hold.reason()
         );
         return Err(S3Error::message(ErrorCode::ServiceUnavailable, message));
@@ -180,9 +180,9 @@ impl Pipeline {
                 .await;
         };
         let metadata = attempt.metadata.clone();
-        let is_needed = move || metadata.context_status() != ContextStatus::Current;
-        let (recorder, body) = Recorder::new(body, attempt.copy.num_permits(), is_needed);
-        let first = attempt.pipeline.run_operation(
+        let may_need_replay = move || metadata.context_status() != ContextStatus::Current;
+        let (recorder, body) = Recorder::new(body, attempt.copy.num_permits(), may_need_replay);
+        let first_result = attempt.pipeline.run_operation(
             head,
             addressing,
             route,
@@ -190,18 +190,18 @@ impl Pipeline {
             id,
             plan,
         );
-        let first = Box::pin(first).await;
+        let first_result = Box::pin(first_result).await;
         // Send a 503 without checking the context. It reveals nothing even if the caller has lost
         // its rights, and the check would wait for an unavailable database a second time.
         let is_unavailable =
-            matches!(&first, Err(error) if error.code() == ErrorCode::ServiceUnavailable);
+            matches!(&first_result, Err(error) if error.code() == ErrorCode::ServiceUnavailable);
         if is_unavailable && attempt.metadata.context_status() != ContextStatus::Stale {
-            return first;
+            return first_result;
         }
         let Err(error) = attempt.metadata.confirm_context().await else {
-            return first;
+            return first_result;
         };
-        drop(first);
+        drop(first_result);
         plan.forget_authorization();
         Trail::of(head).restart();
         match (error, recorder.rewind()) {
@@ -242,7 +242,7 @@ impl Pipeline {
         let copy_len = if caching.reads_body_first {
             u32::try_from(body_len?)
                 .ok()
-                .filter(|len| *len <= MAX_COPY_LEN)?
+                .filter(|len| *len <= MAX_BUFFERED_BODY_LEN)?
         } else {
             0
         };

@@ -87,7 +87,7 @@ impl<'b> DocumentMemory<'b> {
 
     /// Holds enough memory for the response document until it has been sent. Only reads are
     /// rejected for lack of memory.
-    pub(super) async fn keep_for(
+    pub(super) async fn reserve_for_response(
         self,
         response: Response<ResponseBody>,
         kind: OperationKind,

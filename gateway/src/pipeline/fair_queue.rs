@@ -147,7 +147,7 @@ impl FairQueue {
             deletes: permits(),
         });
         let has_backlog = Arc::strong_count(&queues) > FEW_REQUESTS;
-        let limited = match work {
+        let semaphore_and_limit = match work {
             Work::Write if has_backlog => Some((&queues.writes, WRITES_PER_CORE * self.cores)),
             Work::Read | Work::Write => None,
             Work::Listing if is_sole_caller => {
@@ -161,7 +161,7 @@ impl FairQueue {
             Work::BatchDelete => Some((&queues.deletes, 2)),
         };
         let mut permit = None;
-        if let Some((permits, limit)) = limited {
+        if let Some((permits, limit)) = semaphore_and_limit {
             permit = Arc::clone(permits)
                 .acquire_many_owned(PERMITS / limit)
                 .await
@@ -226,40 +226,41 @@ mod tests {
 
     /// Takes all the permits that `caller` can get without waiting for one to be released.
     async fn take_all(
-        turns: &FairQueue,
+        queue: &FairQueue,
         caller: Caller,
         work: Work,
         now_ms: u64,
     ) -> Vec<QueuePermit> {
         let mut taken = Vec::new();
         let wait = Duration::from_secs(1);
-        while let Ok(turn) = tokio::time::timeout(wait, turns.take(caller, work, now_ms)).await {
-            taken.push(turn);
+        while let Ok(permit) = tokio::time::timeout(wait, queue.take(caller, work, now_ms)).await {
+            taken.push(permit);
         }
         taken
     }
 
     #[tokio::test(start_paused = true)]
-    async fn bulk_work_is_limited_for_each_caller_and_more_so_beside_another() {
-        for (work, beside_another) in [(Work::Listing, 4), (Work::BatchDelete, 2)] {
-            let turns = FairQueue::for_cores(5);
-            let alone = take_all(&turns, BUSY, work, 0).await;
-            assert_eq!(alone.len(), 12);
-            assert_eq!(take_all(&turns, QUIET, work, 0).await.len(), beside_another);
-            drop(alone);
-            assert_eq!(take_all(&turns, BUSY, work, 1).await.len(), beside_another);
-            assert_eq!(take_all(&turns, BUSY, work, SHARED_MS + 1).await.len(), 12);
+    async fn bulk_limits_are_per_caller_and_stricter_with_several_callers() {
+        for (work, shared_limit) in [(Work::Listing, 4), (Work::BatchDelete, 2)] {
+            let queue = FairQueue::for_cores(5);
+            let sole_caller_permits = take_all(&queue, BUSY, work, 0).await;
+            assert_eq!(sole_caller_permits.len(), 12);
+            assert_eq!(take_all(&queue, QUIET, work, 0).await.len(), shared_limit);
+            drop(sole_caller_permits);
+            assert_eq!(take_all(&queue, BUSY, work, 1).await.len(), shared_limit);
+            assert_eq!(take_all(&queue, BUSY, work, SHARED_MS + 1).await.len(), 12);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn writes_that_wait_for_their_clients_hold_up_no_further_ones() {
-        let (turns, began) = (FairQueue::for_cores(1), tokio::time::Instant::now());
-        turns.take(QUIET, Work::Read, 0).await;
+    async fn slow_writes_release_their_permits_after_the_time_slice() {
+        let (queue, began) = (FairQueue::for_cores(1), tokio::time::Instant::now());
+        queue.take(QUIET, Work::Read, 0).await;
         let write = async |_| {
-            let turn = turns.take(BUSY, Work::Write, 0).await;
+            let permit = queue.take(BUSY, Work::Write, 0).await;
             let slices = began.elapsed().as_millis() / TIME_SLICE.as_millis();
-            turn.run(std::pin::pin!(tokio::time::sleep(Duration::from_secs(60))))
+            permit
+                .run(std::pin::pin!(tokio::time::sleep(Duration::from_secs(60))))
                 .await;
             slices
         };
@@ -272,18 +273,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_starts_before_the_backlog_of_another_caller() {
-        let (turns, order) = (FairQueue::for_cores(2), Mutex::new(Vec::new()));
-        turns.take(QUIET, Work::Read, 0).now_or_never().unwrap();
+        let (queue, order) = (FairQueue::for_cores(2), Mutex::new(Vec::new()));
+        queue.take(QUIET, Work::Read, 0).now_or_never().unwrap();
         let request = async |caller| {
-            let turn = turns.take(caller, Work::Read, 0).await;
+            let permit = queue.take(caller, Work::Read, 0).await;
             order.lock().push(caller);
-            turn
+            permit
         };
         let callers = std::iter::repeat_n(BUSY, 20).chain([QUIET]);
         // All 21 are in progress at the end, so slow clients don't block other requests of their
         // own key either.
         assert_eq!(join_all(callers.map(request)).await.len(), 21);
-        let place = order.lock().iter().position(|it| *it == QUIET);
-        assert_eq!(place, Some(FEW_REQUESTS));
+        let quiet_position = order.lock().iter().position(|it| *it == QUIET);
+        assert_eq!(quiet_position, Some(FEW_REQUESTS));
     }
 }

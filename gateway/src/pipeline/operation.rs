@@ -45,7 +45,7 @@ use super::read_modes::ReadPlan;
 use super::{Arrival, InternalBody, Pipeline, metered, minio};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
-use crate::credentials::usable;
+use crate::credentials::unexpired_credential;
 use crate::pipeline::dispatch::{Invocation, dispatch};
 use crate::pipeline::service::RequestContext;
 use crate::rate::{Metered, Meters};
@@ -100,7 +100,8 @@ impl Pipeline {
         let (routed, usage) = (route.as_ref().ok(), &mut plan.usage);
         let (sender, body) = match self.sender(head, addressing, routed, usage).await {
             Err(error) if minio::may_have_signed_body(head, &body, &error) => {
-                Box::pin(self.sender_of_body(head, addressing, routed, body, usage)).await?
+                Box::pin(self.sender_with_buffered_body(head, addressing, routed, body, usage))
+                    .await?
             }
             sender => (sender?, body),
         };
@@ -115,17 +116,17 @@ impl Pipeline {
         facts.drops_leading_slashes = addressing.drops_leading_slashes();
         let mut request = self.request(head, id, sender.principal, &sender.context, facts);
         if is_bare_bucket(route.kind) {
-            self.refuse_hidden_bucket(head, addressing, &request)
+            self.refuse_ambiguous_host(head, addressing, &request)
                 .await?;
         }
         self.fair_queue.admit(head, request.caller())?;
-        let head_result = access::authorize(&request, &route.target)?;
+        let head_authorization = access::authorize(&request, &route.target)?;
         let meters = match plan.admitted.take() {
             Some(meters) => meters,
             None => self.admit(
                 &request.principal,
                 request.bucket.as_deref(),
-                head_result.is_provisional,
+                head_authorization.is_provisional,
             )?,
         };
         plan.admitted = Some(meters.clone());
@@ -159,7 +160,7 @@ impl Pipeline {
                 .keys(it.objects.iter().map(|it| it.key.as_str())),
             _ => {}
         }
-        access::authorize_parsed(&request, &route.target, &operation, head_result)?;
+        access::authorize_parsed(&request, &route.target, &operation, head_authorization)?;
 
         let work = Work::of(&operation, page_entries(&route), &head.method);
         let permit = self
@@ -175,7 +176,7 @@ impl Pipeline {
             location: &location,
         };
         let response = permit.run(pin!(dispatch(invocation, operation))).await?;
-        let response = memory.keep_for(response, route.kind, head.method.is_safe());
+        let response = memory.reserve_for_response(response, route.kind, head.method.is_safe());
         let is_download = matches!(
             route.kind,
             OperationKind::GetObject | OperationKind::GetObjects
@@ -235,7 +236,7 @@ impl Pipeline {
             Some(route) if route.kind == OperationKind::GetBucketLocation => &regions[..],
             _ => &regions[..1],
         };
-        let mut credential = usable(
+        let mut credential = unexpired_credential(
             &context,
             claimed_token(head).as_deref(),
             self.clock.now_ms(),
@@ -262,7 +263,7 @@ impl Pipeline {
     }
 
     /// Like [`Self::sender`], for a signature that covers the body's hash without declaring it.
-    async fn sender_of_body(
+    async fn sender_with_buffered_body(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -355,7 +356,7 @@ impl Pipeline {
         let mut body = file_body(reader, input.put.claims.clone(), size)?;
         let take = move |piece: &Bytes| meters.take_bytes(piece.len() as u64, Instant::now());
         body.stream = body.stream.inspect_ok(take).boxed();
-        let location = location_of(head, &input.put.key);
+        let location = form_object_url(head, &input.put.key);
         plan.begin().await?;
         let invocation = Invocation {
             service: self.service.as_ref(),
@@ -384,7 +385,8 @@ impl Pipeline {
         let context = self.load(access_key.as_deref(), Some(bucket)).await?;
         plan.bucket.clone_from(&context.bucket);
         let principal = if claim.is_signed() {
-            let credential = usable(&context, claim.session_token, self.clock.now_ms());
+            let credential =
+                unexpired_credential(&context, claim.session_token, self.clock.now_ms());
             let verified = self.verifier.verify_form(claim, credential.as_ref());
             verified.map(Principal::Signed)
         } else {
@@ -435,7 +437,7 @@ impl Pipeline {
     /// Rejects creating, deleting or listing a bucket if the client may have meant an object. That
     /// is the case if the host begins with a bucket's name, but the server is not configured for
     /// virtual-hosted addressing on that domain.
-    async fn refuse_hidden_bucket(
+    async fn refuse_ambiguous_host(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -613,7 +615,7 @@ fn scheme(head: &Parts) -> &'static str {
 }
 
 /// Returns the URL of the object that a form upload creates.
-fn location_of(head: &Parts, key: &ObjectKey) -> String {
+fn form_object_url(head: &Parts, key: &ObjectKey) -> String {
     let encoded: Vec<String> = key
         .as_str()
         .split('/')

@@ -153,11 +153,11 @@ impl ReadPlan {
         let (mut local_body, mut recording) = (no_body(), None);
         if self.is_get_objects {
             let len = body.size_hint().upper().and_then(|it| it.try_into().ok());
-            let space = len.and_then(|len| pipeline.copy_budget.0.try_acquire_many(len).ok());
-            let max_len = space.as_ref().map_or(0, SemaphorePermit::num_permits);
+            let reservation = len.and_then(|len| pipeline.copy_budget.0.try_acquire_many(len).ok());
+            let max_len = reservation.as_ref().map_or(0, SemaphorePermit::num_permits);
             let (recorder, first) =
                 Recorder::new(std::mem::replace(body, no_body()), max_len, || true);
-            (local_body, recording) = (InternalBody::new(first), Some((recorder, space)));
+            (local_body, recording) = (InternalBody::new(first), Some((recorder, reservation)));
         }
         let route = Route::of(head, addressing);
         match Box::pin(pipeline.run_operation(head, addressing, route, local_body, id, self)).await

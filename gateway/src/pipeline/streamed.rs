@@ -128,16 +128,16 @@ impl Pipeline {
         arrival: Arrival,
     ) -> Response<ResponseBody> {
         request.extensions_mut().insert(arrival.clone());
-        let (pipeline, (respond, response)) = (self.clone(), oneshot::channel());
+        let (pipeline, (response_sender, response)) = (self.clone(), oneshot::channel());
         let unfinished = self.arrivals.unfinished.token();
         let serving = async move {
             let response = pipeline.serve_when_admitted(request).await;
             let status = response.status();
-            if status.is_success() && !respond.is_closed() {
+            if status.is_success() && !response_sender.is_closed() {
                 arrival.order.mark_acknowledged();
             }
             drop(unfinished);
-            if respond.send(response).is_ok() {
+            if response_sender.send(response).is_ok() {
                 return;
             }
             log_without_client(status);
@@ -298,9 +298,9 @@ mod tests {
     use super::*;
 
     async fn store(arrival: &Arrival, error: Option<ErrorCode>) -> Option<ErrorCode> {
-        let commit_lock = async { error.map_or(Ok(()), |code| Err(S3Error::new(code))) };
+        let write = async { error.map_or(Ok(()), |code| Err(S3Error::new(code))) };
         arrival
-            .store_in_order(commit_lock)
+            .store_in_order(write)
             .await
             .err()
             .map(|it| it.code())

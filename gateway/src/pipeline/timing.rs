@@ -28,12 +28,12 @@ pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody 
         return body;
     }
     let now = Instant::now();
-    let streamed = head.extensions.get().map(Arrival::began);
-    let unread = head.extensions.get::<ArrivedAt>().map(|it| it.0);
+    let stream_began = head.extensions.get().map(Arrival::began);
+    let arrived_at = head.extensions.get::<ArrivedAt>().map(|it| it.0);
     // For an upload of unknown length, the timer starts at the time that orders it among the writes
     // of its key. That is usually when its connection was accepted. Such a client does not wait for
     // the response, so it would not notice a rejection.
-    let timer = RequestTimer::new(streamed.or(unread).unwrap_or(now));
+    let timer = RequestTimer::new(stream_began.or(arrived_at).unwrap_or(now));
     head.extensions.insert(timer.clone());
     if body.is_end_stream() {
         return body;

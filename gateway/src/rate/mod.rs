@@ -54,8 +54,8 @@ impl Exceeded {
     /// Returns the wait rounded up to seconds. It is never 0, which would invite an immediate
     /// retry.
     pub fn retry_after_seconds(&self) -> u64 {
-        let begun = u64::from(self.wait.subsec_nanos() > 0);
-        (self.wait.as_secs() + begun).max(1)
+        let partial_second = u64::from(self.wait.subsec_nanos() > 0);
+        (self.wait.as_secs() + partial_second).max(1)
     }
 }
 
@@ -315,10 +315,11 @@ impl Allowance {
 
     /// Returns the exhausted limit with the longest wait, if any.
     fn wait(&mut self, now: Instant) -> Option<(Rate, Duration)> {
-        let of = |rate, tokens: &mut Option<TokenBucket>| Some((rate, tokens.as_mut()?.wait(now)?));
+        let wait_of =
+            |rate, tokens: &mut Option<TokenBucket>| Some((rate, tokens.as_mut()?.wait(now)?));
         [
-            of(Rate::Requests, &mut self.requests),
-            of(Rate::Bytes, &mut self.bytes),
+            wait_of(Rate::Requests, &mut self.requests),
+            wait_of(Rate::Bytes, &mut self.bytes),
         ]
         .into_iter()
         .flatten()

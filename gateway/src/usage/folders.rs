@@ -32,8 +32,8 @@ pub(super) struct FolderReads {
 struct Table {
     day_ms: u64,
     /// The reads that were recorded on this day, as hashes of the bucket, the folder and the day.
-    seen: HashSet<u64>,
-    seen_per_bucket: HashMap<BucketId, usize>,
+    recorded: HashSet<u64>,
+    recorded_per_bucket: HashMap<BucketId, usize>,
     unsaved: Vec<FolderRead>,
 }
 
@@ -53,7 +53,7 @@ impl FolderReads {
     pub(super) fn record(&self, bucket: BucketId, folder: &str, day_ms: u64) {
         let hash = self.hasher.hash_one((bucket, folder, day_ms));
         let table = self.table.read();
-        if table.seen.contains(&hash) {
+        if table.recorded.contains(&hash) {
             return;
         }
         let fits = folder == UNRECORDED || table.has_space_for(bucket, folder, day_ms);
@@ -63,11 +63,11 @@ impl FolderReads {
         }
         let mut table = self.table.write();
         if table.day_ms != day_ms {
-            (table.day_ms, table.seen, table.seen_per_bucket) =
+            (table.day_ms, table.recorded, table.recorded_per_bucket) =
                 (day_ms, HashSet::new(), HashMap::new());
         }
-        if table.seen.insert(hash) {
-            *table.seen_per_bucket.entry(bucket).or_default() += 1;
+        if table.recorded.insert(hash) {
+            *table.recorded_per_bucket.entry(bucket).or_default() += 1;
             table.unsaved.push(FolderRead {
                 bucket,
                 folder: folder.to_owned(),
@@ -86,8 +86,8 @@ impl FolderReads {
 
 impl Table {
     fn has_space_for(&self, bucket: BucketId, folder: &str, day_ms: u64) -> bool {
-        let in_bucket = self.seen_per_bucket.get(&bucket).unwrap_or(&0);
-        let is_day_full = self.seen.len() >= MAX_TOTAL || *in_bucket >= MAX_FOLDERS;
+        let in_bucket = self.recorded_per_bucket.get(&bucket).unwrap_or(&0);
+        let is_day_full = self.recorded.len() >= MAX_TOTAL || *in_bucket >= MAX_FOLDERS;
         folder.len() <= MAX_NAME_LEN
             && self.unsaved.len() < MAX_TOTAL
             && !(is_day_full && day_ms == self.day_ms)

@@ -75,18 +75,18 @@ impl KeyPair {
     /// # Errors
     /// If the pair is not safe to use in headers, credential scopes, URLs and shells.
     pub fn import(access_key: String, secret_key: String) -> Result<Self, InvalidKey> {
-        let access_good = (3..=128).contains(&access_key.len())
+        let is_access_key_valid = (3..=128).contains(&access_key.len())
             && access_key
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'));
-        if !access_good {
+        if !is_access_key_valid {
             return Err(InvalidKey::AccessKey);
         }
-        let secret_good = (8..=128).contains(&secret_key.len())
+        let is_secret_key_valid = (8..=128).contains(&secret_key.len())
             && secret_key
                 .bytes()
                 .all(|b| b.is_ascii_graphic() && !matches!(b, b'"' | b'\'' | b'\\'));
-        if !secret_good {
+        if !is_secret_key_valid {
             return Err(InvalidKey::SecretKey);
         }
         Ok(Self {
@@ -101,10 +101,10 @@ impl KeyPair {
 /// # Errors
 /// If it is too long, has control characters or is reserved for the root key.
 pub fn check_description(description: &str) -> Result<(), InvalidKey> {
-    let good = description.chars().count() <= 200
+    let is_valid = description.chars().count() <= 200
         && !description.chars().any(char::is_control)
         && description != ROOT_KEY_DESCRIPTION;
-    if good {
+    if is_valid {
         Ok(())
     } else {
         Err(InvalidKey::Description)
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_made_pair_could_be_imported_and_is_not_made_twice() {
+    fn generated_pairs_are_valid_and_distinct() {
         let pair = KeyPair::generate();
         assert_eq!(pair.access_key.len(), 20);
         assert_eq!(pair.secret_key.len(), 40);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_break_elsewhere_is_refused() {
+    fn import_rejects_invalid_lengths_and_characters() {
         let import = |access: &str, secret: &str| {
             KeyPair::import(access.to_owned(), secret.to_owned()).map(|_| ())
         };
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_is_one_line_and_not_the_roots() {
+    fn multiline_long_and_reserved_descriptions_are_rejected() {
         assert_eq!(check_description("for backups"), Ok(()));
         for bad in [ROOT_KEY_DESCRIPTION, "a\nb", &"x".repeat(201)] {
             assert_eq!(check_description(bad), Err(InvalidKey::Description));

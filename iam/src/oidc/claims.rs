@@ -81,12 +81,14 @@ impl Claims {
         // Take session tags only from the token. The client could suppress tags from the userinfo
         // endpoint, by sending an invalid access token.
         response.retain(|name, _| !name.starts_with(TAGS_CLAIM));
-        let (own, more) = (&mut self.all, split_trusted(provider, response));
-        for (name, value) in more.known {
-            own.known.entry(name).or_insert(value);
+        let (token_claims, userinfo_claims) = (&mut self.all, split_trusted(provider, response));
+        for (name, value) in userinfo_claims.known {
+            token_claims.known.entry(name).or_insert(value);
         }
-        own.unknown.extend(more.unknown);
-        own.unknown.retain(|name| !own.known.contains_key(name));
+        token_claims.unknown.extend(userinfo_claims.unknown);
+        token_claims
+            .unknown
+            .retain(|name| !token_claims.known.contains_key(name));
     }
 }
 
@@ -99,25 +101,29 @@ pub(crate) fn groups_claim(provider: &OidcProvider) -> &str {
 /// only in `azp`. Kubernetes lists several audiences without `azp`.
 fn accepted_audience<'a>(
     listed: &[Value],
-    party: Option<&str>,
+    authorized_party: Option<&str>,
     accepted: &'a [String],
 ) -> Result<&'a str, OidcError> {
-    let by_party = accepted.iter().find(|it| party == Some(it.as_str()));
-    let by_list = accepted
+    let azp_match = accepted
         .iter()
-        .find(|it| listed.iter().any(|own| own.as_str() == Some(it.as_str())));
+        .find(|it| authorized_party == Some(it.as_str()));
+    let aud_match = accepted.iter().find(|it| {
+        listed
+            .iter()
+            .any(|audience| audience.as_str() == Some(it.as_str()))
+    });
     if !listed.iter().all(Value::is_string) {
         return Err(OidcError::Invalid(
             "The token's claim aud has the wrong type.".to_owned(),
         ));
     }
-    if let (Some(party), None, 2..) = (party, by_party, listed.len()) {
+    if let (Some(authorized_party), None, 2..) = (authorized_party, azp_match, listed.len()) {
         return Err(OidcError::Invalid(format!(
-            "The token has several audiences, and was issued to the client `{party:.255}` (claim azp). To accept it, add \
+            "The token has several audiences, and was issued to the client `{authorized_party:.255}` (claim azp). To accept it, add \
              that client to the provider's audiences."
         )));
     }
-    by_list.or(by_party).map(String::as_str).ok_or_else(|| {
+    aud_match.or(azp_match).map(String::as_str).ok_or_else(|| {
         OidcError::Invalid("The token's audience is not among those of the provider.".to_owned())
     })
 }
@@ -128,15 +134,19 @@ fn split_trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> Toke
     let is_true = |value: Option<&Value>| value.is_some_and(|it| *it == true || *it == "true");
     // Claims that must be fetched elsewhere (OpenID Connect Core, 5.6.2). Their sources can hold access tokens.
     known.remove("_claim_sources");
-    let elsewhere = known.get("_claim_names").and_then(Value::as_object);
-    let mut unknown: Vec<String> = elsewhere.into_iter().flat_map(Map::keys).cloned().collect();
+    let distributed_claims = known.get("_claim_names").and_then(Value::as_object);
+    let mut unknown: Vec<String> = distributed_claims
+        .into_iter()
+        .flat_map(Map::keys)
+        .cloned()
+        .collect();
     // Entra ID sends this in place of a long list of groups.
     if is_true(known.get("hasgroups")) {
         unknown.push(GROUPS.to_owned());
     }
     for name in USER_EDITABLE_CLAIMS {
         if known.contains_key(name) && is_true(known.get(&format!("{name}_verified"))) {
-            known.retain(|own, _| own == name || !own.eq_ignore_ascii_case(name));
+            known.retain(|claim, _| claim == name || !claim.eq_ignore_ascii_case(name));
         } else {
             unknown.push(name.to_owned());
         }

@@ -66,8 +66,8 @@ pub(crate) enum AddressError {
 pub(crate) fn check_url(text: &str) -> Result<HttpUrl, AddressError> {
     let url =
         HttpUrl::parse(text).map_err(|error| AddressError::Invalid(text.to_owned(), error))?;
-    let is_here = url.host() == "localhost" || url.ip().is_some_and(|ip| ip.is_loopback());
-    if url.is_tls() || is_here {
+    let is_loopback = url.host() == "localhost" || url.ip().is_some_and(|ip| ip.is_loopback());
+    if url.is_tls() || is_loopback {
         return Ok(url);
     }
     Err(AddressError::Insecure(text.to_owned()))

@@ -112,11 +112,11 @@ impl Issuers {
                     .lock()
                     .retain(|_, it| it.0.elapsed() < REFRESH_AFTER + MAX_RETEST_INTERVAL);
             }
-            let tests_all = self.watched == Watched::All && Instant::now() >= next_round;
-            if !tests_all && !self.failures.is_retry_due(last_test) {
+            let is_full_round = self.watched == Watched::All && Instant::now() >= next_round;
+            if !is_full_round && !self.failures.is_retry_due(last_test) {
                 continue;
             }
-            if tests_all {
+            if is_full_round {
                 next_round = Instant::now() + REFRESH_AFTER;
             }
             // A failing provider that the query does not return counts as deleted. Copy the list
@@ -126,7 +126,7 @@ impl Issuers {
             // If the database fails, skip this round. The status reports database failures
             // separately.
             if let Ok(mut providers) = metadata.iam_of_all_accounts::<OidcProvider>().await {
-                providers.retain(|it| failing.remove(&it.id).is_some() || tests_all);
+                providers.retain(|it| failing.remove(&it.id).is_some() || is_full_round);
                 for deleted in failing.keys() {
                     self.forget_failure(deleted);
                 }

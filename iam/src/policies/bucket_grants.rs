@@ -33,7 +33,7 @@ impl Subject {
 }
 
 /// Whether lower-case JSON contains one of `names` as a string, ignoring the path in ARNs.
-fn names_any(json: &str, names: &[String]) -> bool {
+fn mentions_any(json: &str, names: &[String]) -> bool {
     names.iter().any(|it| {
         json.contains(&Value::from(it.to_lowercase()).to_string())
             || json.split('"').any(|text| arn::is_same_entity(text, it))
@@ -58,8 +58,8 @@ impl Session {
             let is_affected = document.map_or(true, |document| {
                 let text = document.to_string().to_lowercase();
                 subject.has_key_in(&text)
-                    || names_any(&text, &subject.gained)
-                    || (text.contains("\"deny\"") && names_any(&text, &subject.lost))
+                    || mentions_any(&text, &subject.gained)
+                    || (text.contains("\"deny\"") && mentions_any(&text, &subject.lost))
             });
             if is_affected {
                 return Err(IamError::AccessDenied(format!(
@@ -114,17 +114,17 @@ impl Session {
         };
         statements.iter().all(|statement| {
             let text = statement.to_string().to_lowercase();
-            let names = |all: &[String]| names_any(&text, all);
+            let mentions = |identifiers: &[String]| mentions_any(&text, identifiers);
             let uses_keys = subject.has_key_in(&text);
             match statement["Effect"].as_str() {
                 Some("Allow") => {
-                    !(uses_keys || names(&subject.gained))
+                    !(uses_keys || mentions(&subject.gained))
                         || self.covers_grant(&document, statement)
                 }
                 _ if statement.get("NotPrincipal").is_some() => {
-                    !(uses_keys || names(&subject.gained))
+                    !(uses_keys || mentions(&subject.gained))
                 }
-                Some("Deny") => !(uses_keys || names(&subject.lost)),
+                Some("Deny") => !(uses_keys || mentions(&subject.lost)),
                 _ => false,
             }
         })

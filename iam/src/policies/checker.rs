@@ -51,14 +51,19 @@ impl PolicyChecker<'_> {
             .condition_keys()
             .any(|it| it == "s3:x-amz-storage-class")
         {
-            let own = self
+            let storage_policy_names = self
                 .metadata
                 .policies()
                 .await?
                 .into_iter()
                 .map(|it| it.name);
             let aws_classes = AWS_CLASSES.into_iter().chain(["STANDARD"]);
-            facts.storage_classes = Some(aws_classes.map(str::to_owned).chain(own).collect());
+            facts.storage_classes = Some(
+                aws_classes
+                    .map(str::to_owned)
+                    .chain(storage_policy_names)
+                    .collect(),
+            );
         }
         for named in policy.named_principals() {
             if let Some(account) = arn::account_of(&named).filter(|_| self.may_reveal(&named)) {

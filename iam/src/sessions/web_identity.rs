@@ -36,9 +36,11 @@ impl Iam {
             account_of_role(requested.role_arn)?,
             token.trim_start_matches('\u{feff}').trim(),
         );
-        let refused = |reason: String| connection.trail.refusal(ACTION, requested.role_arn, reason);
+        let audit_refusal =
+            |reason: String| connection.trail.refusal(ACTION, requested.role_arn, reason);
         let verified = self.verify_token(account, token).await;
-        let (provider, mut claims) = verified.inspect_err(|error| refused(error.to_string()))?;
+        let (provider, mut claims) =
+            verified.inspect_err(|error| audit_refusal(error.to_string()))?;
         connection
             .trail
             .web_identity(&provider.name, &claims.subject);
@@ -48,22 +50,22 @@ impl Iam {
                 .add_userinfo(&provider, &mut claims, bearer)
                 .await;
         }
-        let refusal = || {
+        let access_denied = || {
             IamError::AccessDenied(format!(
                 "Not authorized to perform {ACTION}: the role does not exist, or its trust policy does not allow the subject `{}` of {}.",
                 claims.subject, provider.name
             ))
         };
         let Some((role, trust)) = self.role_by_arn(requested.role_arn).await? else {
-            refused("the role does not exist".to_owned());
-            return Err(refusal());
+            audit_refusal("the role does not exist".to_owned());
+            return Err(access_denied());
         };
-        let attributes =
-            tags::from_token(claims.all.clone()).inspect_err(|error| refused(error.to_string()))?;
+        let attributes = tags::from_token(claims.all.clone())
+            .inspect_err(|error| audit_refusal(error.to_string()))?;
         let is_allowed = |action: &str| {
-            let own = [("sts:RoleSessionName", Some(requested.session_name))];
+            let call_keys = [("sts:RoleSessionName", Some(requested.session_name))];
             let (request, arn) = (
-                connection.role_conditions(self, &role, requested, &own),
+                connection.role_conditions(self, &role, requested, &call_keys),
                 role.arn(),
             );
             let conditions = SessionConditions {
@@ -84,7 +86,7 @@ impl Iam {
             ))
         };
         if !is_allowed(ACTION) {
-            return Err(refusal());
+            return Err(access_denied());
         }
         if !attributes.tags.is_empty() && !is_allowed(TAG_SESSION) {
             return Err(IamError::AccessDenied(format!(
@@ -166,11 +168,11 @@ impl Iam {
                 ),
             }));
         }
-        let shown = ["preferred_username", "email", "name"]
+        let display_name = ["preferred_username", "email", "name"]
             .into_iter()
             .flat_map(|it| claims.all.values(it))
             .next();
-        let name = format!("{:.64}", shown.as_deref().unwrap_or(&claims.subject));
+        let name = format!("{:.64}", display_name.as_deref().unwrap_or(&claims.subject));
         let identity = Identity {
             user: Some(provider.user(&claims.subject, &name)),
             ..Identity::root(Account::first(), "")

@@ -106,9 +106,9 @@ impl Search<'_> {
 
 impl<'a> Evaluation<'a> {
     /// Combines the result of the Deny search on the bucket itself with the results for its bases.
-    pub(super) fn with_base_denies(&self, own: Option<Reason<'a>>) -> Option<Reason<'a>> {
+    pub(super) fn with_base_denies(&self, bucket_deny: Option<Reason<'a>>) -> Option<Reason<'a>> {
         let bases = self.search.bases.iter();
-        let all = own
+        let all = bucket_deny
             .into_iter()
             .chain(bases.filter_map(|it| self.inherited_deny(it)));
         all.min_by_key(|it| it.outcome() != Outcome::Denied)

@@ -60,10 +60,10 @@ impl<'a> Search<'a> {
     /// Returns the Deny that applies, `NeedsObject` if that depends on the object, or `None`.
     pub(super) fn deny<'p>(
         &self,
-        all: impl IntoIterator<Item = NamedPolicy<'p>>,
+        policies: impl IntoIterator<Item = NamedPolicy<'p>>,
     ) -> Option<Reason<'p>> {
         let mut undecided = None;
-        for (cited, truth) in self.relevant_statements(all, Effect::Deny, Named::ByAccount) {
+        for (cited, truth) in self.relevant_statements(policies, Effect::Deny, Named::ByAccount) {
             match truth {
                 Truth::Yes => return Some(Reason::Deny(cited)),
                 Truth::Unknown if self.extent == Extent::Prefix => {
@@ -80,9 +80,9 @@ impl<'a> Search<'a> {
     /// Returns a Deny that may apply to the sender but does not apply to all callers alike.
     pub(super) fn caller_specific_deny<'p>(
         &self,
-        all: impl IntoIterator<Item = NamedPolicy<'p>>,
+        policies: impl IntoIterator<Item = NamedPolicy<'p>>,
     ) -> Option<CitedStatement<'p>> {
-        self.relevant_statements(all, Effect::Deny, Named::ByAccount)
+        self.relevant_statements(policies, Effect::Deny, Named::ByAccount)
             .find(|(cited, truth)| *truth != Truth::No && !cited.statement.applies_to_all_callers())
             .map(|(cited, _)| cited)
     }
@@ -92,19 +92,19 @@ impl<'a> Search<'a> {
     /// failed only on a condition, if there is one.
     pub(super) fn allow(
         &self,
-        all: impl IntoIterator<Item = NamedPolicy<'a>>,
+        policies: impl IntoIterator<Item = NamedPolicy<'a>>,
         named: Named,
     ) -> Result<Reason<'a>, NearMiss<'a>> {
-        let (mut undecided, mut missed) = (None, None);
-        for (cited, truth) in self.relevant_statements(all, Effect::Allow, named) {
+        let (mut undecided, mut near_miss) = (None, None);
+        for (cited, truth) in self.relevant_statements(policies, Effect::Allow, named) {
             match truth {
                 Truth::Yes => return Ok(Reason::Allow(cited)),
                 Truth::NeedsObject => undecided = Some(Reason::NeedsObject),
-                Truth::No | Truth::Unknown => missed = missed.or(Some(cited)),
+                Truth::No | Truth::Unknown => near_miss = near_miss.or(Some(cited)),
             }
         }
         undecided.ok_or_else(|| {
-            missed.and_then(|cited| {
+            near_miss.and_then(|cited| {
                 Some((
                     cited,
                     cited
@@ -118,11 +118,11 @@ impl<'a> Search<'a> {
     /// Returns the statements about this sender, action and resource, each with whether it applies.
     fn relevant_statements<'p>(
         &self,
-        all: impl IntoIterator<Item = NamedPolicy<'p>>,
+        policies: impl IntoIterator<Item = NamedPolicy<'p>>,
         effect: Effect,
         named: Named,
     ) -> impl Iterator<Item = (CitedStatement<'p>, Truth)> {
-        let statements = all.into_iter().flat_map(move |(source, policy)| {
+        let statements = policies.into_iter().flat_map(move |(source, policy)| {
             policy
                 .with_effect(effect)
                 .map(move |(index, statement)| CitedStatement {

@@ -53,15 +53,15 @@ pub fn evaluate_assume_role<'a>(
         return evaluation.decision(Reason::NotForLegacyKeys);
     }
     let search = &evaluation.search;
-    let all = (evaluation.user_policies())
+    let policies = (evaluation.user_policies())
         .chain(evaluation.key_limit())
         .chain([role.policy()]);
-    let trusts = |named| search.allow([role.policy()], named);
-    let reason = search.deny(all).unwrap_or_else(|| {
-        evaluation.within_limit(match trusts(Named::Directly) {
+    let allow_by_trust_policy = |named| search.allow([role.policy()], named);
+    let reason = search.deny(policies).unwrap_or_else(|| {
+        evaluation.within_limit(match allow_by_trust_policy(Named::Directly) {
             Ok(allow) if caller.account.id == role.account => allow,
             _ => both(
-                trusts(Named::ByAccount).unwrap_or_else(Reason::NotTrusted),
+                allow_by_trust_policy(Named::ByAccount).unwrap_or_else(Reason::NotTrusted),
                 || evaluation.allow_by_identity(),
             ),
         })

@@ -6,7 +6,7 @@ use crate::action_matches;
 
 /// Condition keys that an unsigned request can lack here, and the values that MinIO uses in that
 /// case.
-const NEVER_ABSENT: [(&str, &str); 4] = [
+const MINIO_DEFAULT_VALUES: [(&str, &str); 4] = [
     ("aws:Referer", ""),
     ("aws:UserAgent", ""),
     ("aws:username", ""),
@@ -44,35 +44,35 @@ pub(super) fn require_anonymous(condition: &mut Option<Value>) {
 }
 
 /// Whether [`require_anonymous`] has added its test.
-pub(super) fn is_required(condition: &Value) -> bool {
+pub(super) fn requires_anonymous(condition: &Value) -> bool {
     condition["StringEquals"]["aws:PrincipalType"] == "Anonymous"
 }
 
 /// Finds a condition key that makes a test behave differently in Holdfast than in MinIO. When a
-/// request lacks the key, MinIO substitutes a value (see [`NEVER_ABSENT`]) and Holdfast does not.
+/// request lacks the key, MinIO substitutes a value (see [`MINIO_DEFAULT_VALUES`]) and Holdfast does not.
 /// Returns the key if the test's result is then `holdfast_result` in Holdfast, and the opposite in
 /// MinIO.
-pub(super) fn key_that_differs(condition: &Value, here: bool) -> Option<&'static str> {
+pub(super) fn key_that_differs(condition: &Value, holdfast_result: bool) -> Option<&'static str> {
     tests(condition).find_map(|(operator, key, values)| {
-        let (key, value) = NEVER_ABSENT
+        let (key, value) = MINIO_DEFAULT_VALUES
             .into_iter()
             .find(|it| it.0.eq_ignore_ascii_case(key))?;
-        let has = |is_wanted: &dyn Fn(&str) -> bool| {
+        let any_value = |is_wanted: &dyn Fn(&str) -> bool| {
             let text = |it: &Value| it.as_str().map_or_else(|| it.to_string(), str::to_owned);
             values.iter().any(|it| is_wanted(&text(it)))
         };
         let is_negated = operator.contains("Not");
         let matches_in_minio = match operator.contains("Like") {
-            true => has(&|it| action_matches(it, value)),
-            false => has(&|it| it.eq_ignore_ascii_case(value)),
+            true => any_value(&|it| action_matches(it, value)),
+            false => any_value(&|it| it.eq_ignore_ascii_case(value)),
         };
-        let without_key = match operator {
-            "Null" => has(&|it| it == "true"),
+        let result_without_key = match operator {
+            "Null" => any_value(&|it| it == "true"),
             _ if operator.starts_with("ForAllValues:") || operator.ends_with("IfExists") => true,
             _ if operator.starts_with("ForAnyValue:") => false,
             _ => is_negated,
         };
-        let differs = operator == "Null" || (matches_in_minio != is_negated) != without_key;
-        (differs && without_key == here).then_some(key)
+        let differs = operator == "Null" || (matches_in_minio != is_negated) != result_without_key;
+        (differs && result_without_key == holdfast_result).then_some(key)
     })
 }

@@ -239,7 +239,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns the impact of a name that exists neither here nor on AWS.
-    fn invalid(&self, is_negated: bool) -> Impact {
+    fn invalid_name_impact(&self, is_negated: bool) -> Impact {
         match self.statement.effect {
             Effect::Deny => Impact::Invalid,
             Effect::Allow => self.unmatched_impact(is_negated),
@@ -279,7 +279,11 @@ impl<'a> Checker<'a> {
             }
             let advice = self.suggest(|| names::nearest_action(text));
             let cause = format!("`{text}` is not an action here or at AWS; {advice}");
-            self.warn(element, self.invalid(actions.is_negated), &cause);
+            self.warn(
+                element,
+                self.invalid_name_impact(actions.is_negated),
+                &cause,
+            );
         }
         if !unused.is_empty() && !actions.is_negated {
             let has = |name: &str| unused.iter().any(|it| it.eq_ignore_ascii_case(name));
@@ -319,7 +323,7 @@ impl<'a> Checker<'a> {
                     format!("`{text}` was a user or role that was deleted or renamed; remove it"),
                 ),
                 (_, Some(text)) => (
-                    self.invalid(is_negated),
+                    self.invalid_name_impact(is_negated),
                     format!(
                         "`{text}` can't be a principal; use a form such as `arn:aws:iam::ACCOUNT:user/NAME`"
                     ),

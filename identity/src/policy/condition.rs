@@ -15,7 +15,7 @@ use super::{Effect, Pattern, PolicyError, Truth, spellings};
 use crate::arn;
 use crate::conditions::{ANONYMOUS, Conditions, Lookup, depends_on_principal, normalize};
 
-type Compared = Result<bool, Unresolved>;
+type ComparisonResult = Result<bool, Unresolved>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Condition {
@@ -156,7 +156,7 @@ impl Condition {
             Lookup::Many(values) => holds_for(&values),
             Lookup::StartsWith(start) if !start.is_empty() => self
                 .holds_for(&[start], &|start, operand| {
-                    self.compare_all(start, operand, context)
+                    self.compare_prefix(start, operand, context)
                 }),
             Lookup::Ambiguous { exact, others } => {
                 let others = others
@@ -182,7 +182,7 @@ impl Condition {
         operand: &Operand,
         context: &dyn Conditions,
         effect: Effect,
-    ) -> Compared {
+    ) -> ComparisonResult {
         let operator = self.test.operator;
         let is_match = operator.compare(value, operand, context)?;
         let (Operand::Text(pattern), Effect::Deny, false) = (operand, effect, self.test.is_negated)
@@ -211,7 +211,12 @@ impl Condition {
 
     /// Compares all texts that begin with `start`. The result is unknown unless it is the same for
     /// all of them.
-    fn compare_all(&self, start: &str, operand: &Operand, context: &dyn Conditions) -> Compared {
+    fn compare_prefix(
+        &self,
+        start: &str,
+        operand: &Operand,
+        context: &dyn Conditions,
+    ) -> ComparisonResult {
         let (Operand::Text(pattern), Operator::StringEquals | Operator::StringLike) =
             (operand, self.test.operator)
         else {
@@ -231,25 +236,26 @@ impl Condition {
         (id, arn): (&str, &str),
         context: &dyn Conditions,
         effect: Effect,
-    ) -> Compared {
+    ) -> ComparisonResult {
         let (operator, tokens) = (self.test.operator, pattern.resolve(context)?);
-        let (wanted, name) = (
+        let (pattern_key_name, name) = (
             spellings::key_name(&tokens),
             arn.rsplit('/').next().unwrap_or(arn),
         );
         // Holdfast selects a KMS key by its name alone, and the client can choose the rest of the
         // id freely. So the id as written can trigger a restriction, but can't satisfy an Allow
         // that requires a certain name.
-        let counts_as_written = wanted.is_none() || effect.restricts(self.test.is_negated);
+        let counts_as_written =
+            pattern_key_name.is_none() || effect.restricts(self.test.is_negated);
         Ok(operator.matches(&tokens, arn)
-            || wanted.is_some_and(|it| operator.matches(it, name))
+            || pattern_key_name.is_some_and(|it| operator.matches(it, name))
             || (counts_as_written && operator.matches(&tokens, id)))
     }
 
     fn holds_for(
         &self,
         values: &[Cow<'_, str>],
-        compare: &dyn Fn(&str, &Operand) -> Compared,
+        compare: &dyn Fn(&str, &Operand) -> ComparisonResult,
     ) -> Truth {
         let test = self.test;
         if test.operator == Operator::Null {
@@ -259,16 +265,20 @@ impl Condition {
         if values.is_empty() {
             return test.holds_if_absent().into();
         }
-        let each = values.iter().map(|value| {
-            let listed = Truth::any(self.operands.iter().map(|operand| {
+        let results = values.iter().map(|value| {
+            let matches_any_operand = Truth::any(self.operands.iter().map(|operand| {
                 let compared = compare(value, operand);
                 compared.map_or_else(|unresolved| unresolved.truth(test.is_negated), Truth::from)
             }));
-            if test.is_negated { !listed } else { listed }
+            if test.is_negated {
+                !matches_any_operand
+            } else {
+                matches_any_operand
+            }
         });
         match test.set() {
-            SetPrefix::ForAllValues => Truth::all(each),
-            SetPrefix::ForAnyValue => Truth::any(each),
+            SetPrefix::ForAllValues => Truth::all(results),
+            SetPrefix::ForAnyValue => Truth::any(results),
         }
     }
 

@@ -28,8 +28,8 @@ impl AccessPolicy {
 }
 
 pub(super) fn is_public(statements: &[Statement]) -> bool {
-    let open = statements.iter().filter(|it| it.may_allow_anonymous());
-    let conditions = open.flat_map(|it| &it.conditions);
+    let anonymous_allows = statements.iter().filter(|it| it.may_allow_anonymous());
+    let conditions = anonymous_allows.flat_map(|it| &it.conditions);
     let networks: Vec<_> = conditions.flat_map(|it| it.narrow_networks()).collect();
     let addresses: u64 = IpNet::aggregate(&networks).iter().map(ipv4_addresses).sum();
     addresses > MAX_PRIVATE_ADDRESSES || statements.iter().any(Statement::is_public)

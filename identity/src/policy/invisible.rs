@@ -10,7 +10,7 @@ use super::json::Json;
 
 /// Returns the JSON document with its invisible characters escaped.
 pub fn escape_invisible(document: &str) -> String {
-    replace(document, "\\")
+    escape_with_prefix(document, "\\")
 }
 
 /// Returns, for each statement, its first string that has an unescaped invisible character. The
@@ -22,7 +22,7 @@ pub(super) fn in_statements(document: &str, statements: &[Json]) -> Vec<Option<S
     // Parse a copy in which each invisible character is replaced by the literal text of its escape
     // (hence two backslashes). The strings of the two trees then differ only where such a character
     // is.
-    let Ok(marked) = Json::parse(&replace(document, "\\\\")) else {
+    let Ok(marked) = Json::parse(&escape_with_prefix(document, "\\\\")) else {
         return Vec::new();
     };
     let members = marked.members("").unwrap_or_default();
@@ -30,11 +30,15 @@ pub(super) fn in_statements(document: &str, statements: &[Json]) -> Vec<Option<S
         .iter()
         .filter(|it| it.0 == "Statement")
         .flat_map(|it| it.1.items());
-    let first = |(own, marked): (&Json, &Json)| {
-        let mut pairs = texts(own).into_iter().zip(texts(marked));
+    let first_difference = |(original, marked): (&Json, &Json)| {
+        let mut pairs = texts(original).into_iter().zip(texts(marked));
         pairs.find(|it| it.0 != it.1).map(|it| it.1.to_owned())
     };
-    statements.iter().zip(marked).map(first).collect()
+    statements
+        .iter()
+        .zip(marked)
+        .map(first_difference)
+        .collect()
 }
 
 /// Returns all names and values except the `Sid`, which is never matched against anything.
@@ -49,7 +53,7 @@ fn texts(json: &Json) -> Vec<&str> {
     }
 }
 
-fn replace(document: &str, backslash: &str) -> String {
+fn escape_with_prefix(document: &str, backslash: &str) -> String {
     let mut text = String::with_capacity(document.len());
     for c in document.chars() {
         match is_invisible(c) {

@@ -83,7 +83,7 @@ impl Json {
         place: &str,
         convert: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Vec<T>, PolicyError> {
-        let one = |item: &Self, place: &str| {
+        let convert_item = |item: &Self, place: &str| {
             convert(item.text(place)?).map_err(|cause| PolicyError::malformed(place, cause))
         };
         match self {
@@ -92,9 +92,9 @@ impl Json {
                 "the list is empty; give at least one value",
             )),
             Self::List(items) => (items.iter().enumerate())
-                .map(|(index, item)| one(item, &format!("{place}[{index}]")))
+                .map(|(index, item)| convert_item(item, &format!("{place}[{index}]")))
                 .collect(),
-            _ => Ok(vec![one(self, place)?]),
+            _ => Ok(vec![convert_item(self, place)?]),
         }
     }
 }

@@ -69,12 +69,12 @@ impl Operator {
 
     pub(super) fn operand(self, text: &str, variables: bool) -> Result<Operand, String> {
         let (operand, expected) = match self {
-            Self::Numeric(_) => (number(text).map(Operand::Nanos), "a decimal number"),
+            Self::Numeric(_) => (parse_decimal(text).map(Operand::Nanos), "a decimal number"),
             Self::Date(_) => (
-                date(text).map(Operand::Nanos),
+                parse_date(text).map(Operand::Nanos),
                 "a date such as 2030-01-31T12:00:00Z",
             ),
-            Self::Bool | Self::Null => (boolean(text).map(Operand::Bool), "true or false"),
+            Self::Bool | Self::Null => (parse_bool(text).map(Operand::Bool), "true or false"),
             Self::IpAddress => (
                 network(text).map(Operand::Network),
                 "an IP address or a network such as 192.0.2.0/24",
@@ -100,13 +100,13 @@ impl Operator {
         let result = match (self, operand) {
             (_, Operand::Text(pattern)) => Some(self.matches(&pattern.resolve(context)?, value)),
             (Self::Numeric(relation), Operand::Nanos(bound)) => {
-                number(value).map(|value| relation.holds(value.cmp(bound)))
+                parse_decimal(value).map(|value| relation.holds(value.cmp(bound)))
             }
             (Self::Date(relation), Operand::Nanos(bound)) => {
-                date(value).map(|value| relation.holds(value.cmp(bound)))
+                parse_date(value).map(|value| relation.holds(value.cmp(bound)))
             }
             (_, Operand::Nanos(_)) => None,
-            (_, Operand::Bool(expected)) => boolean(value).map(|value| value == *expected),
+            (_, Operand::Bool(expected)) => parse_bool(value).map(|value| value == *expected),
             // A dual-stack listener reports IPv4 clients as ::ffff:a.b.c.d.
             (_, Operand::Network(network)) => (value.parse::<IpAddr>().ok())
                 .map(|it| network.contains(&it.to_canonical()) || network.contains(&it)),
@@ -175,7 +175,7 @@ impl Operand {
 }
 
 /// Parses a decimal number into billionths. Floating point would round large integers.
-fn number(text: &str) -> Option<i128> {
+fn parse_decimal(text: &str) -> Option<i128> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let has_digits = whole.ends_with(|c: char| c.is_ascii_digit());
     let is_valid = has_digits && fraction.len() <= 9;
@@ -184,18 +184,19 @@ fn number(text: &str) -> Option<i128> {
 
 /// Parses seconds since the epoch, or an ISO 8601 date with or without a time. The default zone
 /// is UTC. As in the W3C profile of ISO 8601, four digits are a year.
-fn date(text: &str) -> Option<i128> {
-    if let Some(nanos) = number(text).filter(|_| text.len() != 4) {
+fn parse_date(text: &str) -> Option<i128> {
+    if let Some(nanos) = parse_decimal(text).filter(|_| text.len() != 4) {
         return Some(nanos);
     }
-    let completed = |end: &&str| OffsetDateTime::parse(&format!("{text}{end}"), &Rfc3339).ok();
-    let ends = ["", "Z", "T00:00:00Z", "-01T00:00:00Z", "-01-01T00:00:00Z"];
-    (ends.iter().find_map(completed))
+    let parse_with_suffix =
+        |end: &&str| OffsetDateTime::parse(&format!("{text}{end}"), &Rfc3339).ok();
+    let suffixes = ["", "Z", "T00:00:00Z", "-01T00:00:00Z", "-01-01T00:00:00Z"];
+    (suffixes.iter().find_map(parse_with_suffix))
         .or_else(|| OffsetDateTime::parse(text, &Iso8601::DEFAULT).ok())
         .map(OffsetDateTime::unix_timestamp_nanos)
 }
 
-fn boolean(text: &str) -> Option<bool> {
+fn parse_bool(text: &str) -> Option<bool> {
     let is_true = text.eq_ignore_ascii_case("true");
     (is_true || text.eq_ignore_ascii_case("false")).then_some(is_true)
 }

@@ -185,19 +185,21 @@ impl Pattern {
     /// Whether all texts that begin with `prefix` match, or none. The result is unknown if only
     /// some may match.
     pub(super) fn matches_all(resolved: &[Token], prefix: &str) -> Truth {
-        let of = |tokens| Self {
+        let from_tokens = |tokens| Self {
             tokens,
             ..Self::glob("")
         };
-        let own = of(resolved.to_vec());
-        let all = of(prefix
-            .chars()
-            .map(Token::Char)
-            .chain([Token::Any])
-            .collect());
-        if own.includes(&all, &crate::NoConditions) {
+        let pattern = from_tokens(resolved.to_vec());
+        let prefix_pattern = from_tokens(
+            prefix
+                .chars()
+                .map(Token::Char)
+                .chain([Token::Any])
+                .collect(),
+        );
+        if pattern.includes(&prefix_pattern, &crate::NoConditions) {
             Truth::Yes
-        } else if own.may_overlap(&all) {
+        } else if pattern.may_overlap(&prefix_pattern) {
             Truth::Unknown
         } else {
             Truth::No
@@ -253,7 +255,7 @@ impl Pattern {
 
     /// Returns false only if no text matches both patterns, whatever their variables are.
     pub(crate) fn may_overlap(&self, other: &Self) -> bool {
-        let is_open = |token: &Token| matches!(token, Token::Any | Token::Variable(_));
+        let matches_any_text = |token: &Token| matches!(token, Token::Any | Token::Variable(_));
         // `row[j]`: some text leads to the current position of `self` and to position j of `other`.
         let mut row = vec![false; other.tokens.len() + 1];
         row[0] = true;
@@ -264,7 +266,9 @@ impl Pattern {
                 if !row[j] {
                     continue;
                 }
-                if own_token.is_some_and(is_open) || other_token.is_some_and(is_open) {
+                if own_token.is_some_and(matches_any_text)
+                    || other_token.is_some_and(matches_any_text)
+                {
                     next[j] = true;
                     if other_token.is_some() {
                         row[j + 1] = true;

@@ -83,8 +83,9 @@ impl Principals {
     /// provider. `*` counts only for a Deny.
     pub(super) fn name_provider(&self, account: AccountId, name: &str) -> Named {
         let named = self.entries.iter().map(|entry| match entry {
-            Entry::Provider(own_account, own)
-                if own_account.is_none_or(|it| it == account) && own.eq_ignore_ascii_case(name) =>
+            Entry::Provider(entry_account, entry_name)
+                if entry_account.is_none_or(|it| it == account)
+                    && entry_name.eq_ignore_ascii_case(name) =>
             {
                 Named::Directly
             }

@@ -10,11 +10,11 @@ use crate::arn::IAM_PREFIX;
 /// all wildcards, since such a pattern selects keys by their region or account.
 pub(super) fn key_name(id: &[Token]) -> Option<&[Token]> {
     let resource = id.rsplit(|it| *it == Token::Char(':')).next()?;
-    let without = |prefix: &str| {
+    let strip_prefix = |prefix: &str| {
         resource.strip_prefix(&prefix.chars().map(Token::Char).collect::<Vec<_>>()[..])
     };
-    let name = without("key/")
-        .or_else(|| without("alias/"))
+    let name = strip_prefix("key/")
+        .or_else(|| strip_prefix("alias/"))
         .unwrap_or(resource);
     name.iter()
         .any(|it| matches!(it, Token::Char(_)))

@@ -62,12 +62,12 @@ pub(super) fn wildcard_owner_error(
 ) -> Option<String> {
     let mut providers = statement.principals.iter().flat_map(|it| it.providers());
     let pattern = providers.find_map(|name| {
-        let open: Option<Vec<_>> = subject_conditions(statement, name, &is_configured)
+        let wildcard_patterns: Option<Vec<_>> = subject_conditions(statement, name, &is_configured)
             .map(|it| it.patterns().find(|it| has_wildcard_owner(it)))
             .collect();
-        open?.first().map(|it| it.text())
+        wildcard_patterns?.first().map(|it| it.text())
     });
-    let pattern = pattern.filter(|_| admits_tokens(statement))?;
+    let pattern = pattern.filter(|_| allows_web_identity(statement))?;
     Some(format!(
         "`{pattern}` also matches the repositories of other owners, and anyone can register such a name; write the \
          whole owner, as in `repo:acme/app:*`, or `repo:acme@123/app@456:*` if GitHub's subjects have ids"
@@ -82,7 +82,7 @@ fn has_wildcard_owner(pattern: &Pattern) -> bool {
         && rest.is_some_and(|it| !it.contains(['/', '@', ':']))
 }
 
-fn admits_tokens(statement: &Statement) -> bool {
+fn allows_web_identity(statement: &Statement) -> bool {
     statement.effect == Effect::Allow && statement.has_action("sts:AssumeRoleWithWebIdentity")
 }
 
@@ -105,15 +105,15 @@ fn check(
     for (index, statement) in statements
         .iter()
         .enumerate()
-        .filter(|(_, it)| admits_tokens(it))
+        .filter(|(_, it)| allows_web_identity(it))
     {
         let mut providers = statement.principals.iter().flat_map(|it| it.providers());
-        let is_open = |name: &&str| {
+        let is_unrestricted = |name: &&str| {
             subject_conditions(statement, name, &is_configured)
                 .next()
                 .is_none()
         };
-        if let Some(name) = providers.find(is_open) {
+        if let Some(name) = providers.find(is_unrestricted) {
             return Err(PolicyError::malformed(
                 &format!("Statement[{index}].Condition"),
                 format!(
@@ -142,11 +142,11 @@ fn is_narrow(pattern: &Pattern, claim: &str) -> bool {
     if pattern.is_fixed() {
         return true;
     }
-    let (text, open) = (pattern.text(), ['*', '?', '$', '}']);
+    let (text, special_chars) = (pattern.text(), ['*', '?', '$', '}']);
     if claim == "email" {
         let domain = text.rsplit_once('@').map(|(_, domain)| domain);
-        return domain.is_some_and(|it| !it.is_empty() && !it.contains(open));
+        return domain.is_some_and(|it| !it.is_empty() && !it.contains(special_chars));
     }
-    let start = text.split(open).next().unwrap_or_default();
+    let start = text.split(special_chars).next().unwrap_or_default();
     !COMMON_PREFIXES.iter().any(|it| it.starts_with(start))
 }

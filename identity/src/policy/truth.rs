@@ -13,9 +13,9 @@ pub(crate) enum Truth {
 
 impl Truth {
     /// Logical OR. An undetermined operand makes the result undetermined, unless another is `Yes`.
-    pub(crate) fn any(all: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn any(operands: impl IntoIterator<Item = Self>) -> Self {
         let mut result = Self::No;
-        for truth in all {
+        for truth in operands {
             match truth {
                 Self::Yes => return Self::Yes,
                 Self::NeedsObject => result = truth,

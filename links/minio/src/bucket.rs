@@ -79,18 +79,20 @@ impl Bucket {
 
 /// Returns whether `name` is a valid bucket name. MinIO ignores folders with other names.
 pub(crate) fn is_bucket_name(name: &str) -> bool {
-    let is_edge = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_alphanumeric = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     (3..=63).contains(&name.len())
-        && name.chars().all(|it| is_edge(it) || ".-".contains(it))
-        && name.starts_with(is_edge)
-        && name.ends_with(is_edge)
+        && name
+            .chars()
+            .all(|it| is_alphanumeric(it) || ".-".contains(it))
+        && name.starts_with(is_alphanumeric)
+        && name.ends_with(is_alphanumeric)
 }
 
 /// Fails unless the bucket exists. It exists if half the drives of some set have its folder. It
 /// also counts as existing if a majority may have the folder, when missing and unreadable drives
 /// are included.
 pub(crate) fn check_exists(sets: &[Set], bucket: &str) -> Result<()> {
-    let is_in = |set: &Set| {
+    let set_has_bucket = |set: &Set| {
         let (mut present, mut unknown) = (0, set.missing());
         for drive in &set.drives {
             match std::fs::metadata(drive.root.join(bucket)) {
@@ -100,7 +102,7 @@ pub(crate) fn check_exists(sets: &[Set], bucket: &str) -> Result<()> {
         }
         present * 2 >= set.width || set.is_majority(present + unknown)
     };
-    match is_bucket_name(bucket) && sets.iter().any(is_in) {
+    match is_bucket_name(bucket) && sets.iter().any(set_has_bucket) {
         true => Ok(()),
         false => Err(Error::NoSuchBucket(bucket.to_owned())),
     }

@@ -85,7 +85,7 @@ fn read_format(folder: &Path, system: &str) -> Result<Option<Format>> {
 /// normally `.minio.sys`.
 pub(crate) fn find(folders: &[PathBuf], system: &str) -> Result<(String, Vec<Set>)> {
     let (mut deployment, mut sets) = (None, BTreeMap::<Vec<String>, Set>::new());
-    let mut seen = BTreeMap::new();
+    let mut folder_by_drive = BTreeMap::new();
     for folder in folders {
         let Some(format) = read_format(folder, system)? else {
             continue;
@@ -100,8 +100,8 @@ pub(crate) fn find(folders: &[PathBuf], system: &str) -> Result<(String, Vec<Set
         if *id != format.deployment {
             return Err(clash(first, "belong to different MinIO servers"));
         }
-        if let Some(twin) = seen.insert(format.drive.clone(), folder) {
-            return Err(clash(twin, "are the same drive of MinIO"));
+        if let Some(duplicate) = folder_by_drive.insert(format.drive.clone(), folder) {
+            return Err(clash(duplicate, "are the same drive of MinIO"));
         }
         for members in &format.sets {
             let set = sets.entry(members.clone()).or_insert_with(|| Set {

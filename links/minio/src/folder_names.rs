@@ -57,12 +57,12 @@ impl Window {
         self.text.push_str(name);
     }
 
-    /// Adds a name, unless it is among the first `sorted` names, which are in order. That check
+    /// Adds a name, unless it is among the first `sorted_len` names, which are in order. That check
     /// pays off because most drives repeat the names of the first drive. If the window then exceeds
     /// `max_bytes`, its later half is dropped.
-    fn add(&mut self, name: &str, sorted: &mut usize, max_bytes: usize) {
+    fn add(&mut self, name: &str, sorted_len: &mut usize, max_bytes: usize) {
         let is_known = || {
-            self.spans[..*sorted]
+            self.spans[..*sorted_len]
                 .binary_search_by(|it| self.name(*it).cmp(name))
                 .is_ok()
         };
@@ -82,7 +82,7 @@ impl Window {
                 ..Self::default()
             };
             first_half.iter().for_each(|it| half.push(self.name(*it)));
-            (*sorted, *self) = (half.spans.len(), half);
+            (*sorted_len, *self) = (half.spans.len(), half);
         }
     }
 
@@ -99,7 +99,7 @@ impl Window {
             ..Self::default()
         };
         for set in sets {
-            let mut unknown = set.missing();
+            let mut unreadable_drives = set.missing();
             for drive in &set.drives {
                 let (folder, mut sorted) = (drive.root.join(path), window.spans.len());
                 let listed = for_each_subfolder(&folder, |name| {
@@ -110,9 +110,9 @@ impl Window {
                 if window.spans.len() > sorted {
                     window.sort();
                 }
-                unknown += usize::from(listed.is_err());
+                unreadable_drives += usize::from(listed.is_err());
                 if let Err(error) = listed
-                    && set.is_majority(unknown)
+                    && set.is_majority(unreadable_drives)
                 {
                     return Err(Error::io("list", &folder, &error));
                 }

@@ -152,10 +152,11 @@ impl Walk<'_> {
             let rest = bound.strip_prefix(folder).unwrap_or_default();
             rest.split('/').next().unwrap_or_default().to_owned()
         };
-        let (wanted, cursor_name) = (first_name(self.query.prefix), first_name(&self.cursor));
-        let mut first = cursor_name.max(wanted.clone());
+        let (name_prefix, cursor_name) = (first_name(self.query.prefix), first_name(&self.cursor));
+        let mut first = cursor_name.max(name_prefix.clone());
         // When the walk resumes at `a-b`, the content of the folder `a` is still pending.
-        let is_pending = |at: &usize| *at >= wanted.len().max(1) && first.as_bytes()[*at] < b'/';
+        let is_pending =
+            |at: &usize| *at >= name_prefix.len().max(1) && first.as_bytes()[*at] < b'/';
         let pending = (0..first.len())
             .filter(is_pending)
             .map(|at| format!("{folder}{}/", &first[..at]));
@@ -169,11 +170,13 @@ impl Walk<'_> {
                 .names
                 .window(&self.sets, &path, &first, &self.stamp)?;
             for name in window.names_from(&first) {
-                if !name.starts_with(&wanted) || self.has_passed(folder) {
+                if !name.starts_with(&name_prefix) || self.has_passed(folder) {
                     break 'windows;
                 }
                 let key = format!("{folder}{name}");
-                if self.flush(&mut pending, Some(&key))?.is_break() || self.key(&key)?.is_break() {
+                if self.visit_pending(&mut pending, Some(&key))?.is_break()
+                    || self.key(&key)?.is_break()
+                {
                     return Ok(Break(()));
                 }
                 pending.push(key + "/");
@@ -183,12 +186,16 @@ impl Walk<'_> {
                 None => break,
             }
         }
-        self.flush(&mut pending, None)
+        self.visit_pending(&mut pending, None)
     }
 
     /// Visits the pending folders that sort before `key`, or all of them for `None`. `pending` is a
     /// stack, whose last entry sorts first.
-    fn flush(&mut self, pending: &mut Vec<String>, key: Option<&str>) -> Result<ControlFlow<()>> {
+    fn visit_pending(
+        &mut self,
+        pending: &mut Vec<String>,
+        key: Option<&str>,
+    ) -> Result<ControlFlow<()>> {
         while let Some(folder) = pending.pop_if(|it| key.is_none_or(|key| it.as_str() < key)) {
             if folder_of(&folder).is_some() && self.folder(&folder)?.is_break() {
                 return Ok(Break(()));

@@ -253,7 +253,7 @@ impl Object {
 
     /// The bytes of a range, in pieces of up to a few MiB. An error is the last item.
     pub fn read(self, mut range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<u8>>> + Send {
-        let (mut open, mut next_part, mut part_end) = (None::<Box<dyn Pieces>>, 0, 0);
+        let (mut part_reader, mut next_part, mut part_end) = (None::<Box<dyn Pieces>>, 0, 0);
         std::iter::from_fn(move || {
             let mut next_piece = || {
                 if let Some(obstacle) = &self.obstacle {
@@ -268,10 +268,12 @@ impl Object {
                         parts(&self.stored.record)[next_part],
                         range.start - part_end,
                     );
-                    open = (offset < *size).then(|| self.open_part(part, offset));
+                    part_reader = (offset < *size).then(|| self.open_part(part, offset));
                     (next_part, part_end) = (next_part + 1, part_end + size);
                 }
-                let piece = open.as_mut().map_or(Ok(None), |it| it.next_piece())?;
+                let piece = part_reader
+                    .as_mut()
+                    .map_or(Ok(None), |it| it.next_piece())?;
                 let mut piece = piece.ok_or_else(|| damaged("the end of a part"))?;
                 piece.truncate(
                     (part_end.min(range.end) - range.start)

@@ -101,12 +101,12 @@ impl Volume {
             Err(Error::Object(_)) => votes::Decision::default(),
             decision => decision?,
         };
-        let in_root = |root: &PathBuf| {
+        let bytes_on_drive = |root: &PathBuf| {
             let root = root.join(bucket);
             let mut folders = decision.folders.iter();
             let (_, records) = folders
                 .find(|it| it.0.starts_with(&root))
-                .filter(|it| !decision.is_tied && decision.covers(&it.1))?;
+                .filter(|it| !decision.is_tied && decision.all_accepted(&it.1))?;
             let layouts = records.iter().flat_map(|it| &it.layout);
             let shards = layouts.flat_map(|layout| {
                 let shard =
@@ -117,7 +117,11 @@ impl Volume {
         };
         let layouts = decision.versions.iter().flat_map(|it| &it.record.layout);
         Ok(Footprint {
-            bytes: Vec::from_iter(self.folders.iter().map(|it| in_root(it).unwrap_or(0))),
+            bytes: Vec::from_iter(
+                self.folders
+                    .iter()
+                    .map(|it| bytes_on_drive(it).unwrap_or(0)),
+            ),
             versions: decision.versions.len(),
             parity: layouts.map(|it| it.parity_shards).min(),
         })
@@ -127,7 +131,7 @@ impl Volume {
     pub fn remove_key(&self, bucket: &str, key: &str, verified: &[Summary]) -> Result<()> {
         let mut decision = votes::decide(&self.mounted_sets()?, bucket, key)?;
         let mut folders = std::mem::take(&mut decision.folders);
-        folders.retain(|(_, records)| !decision.is_tied && decision.covers(records));
+        folders.retain(|(_, records)| !decision.is_tied && decision.all_accepted(records));
         let objects = self.objects(decision, (bucket, key));
         if !objects.iter().map(|it| &it.summary).eq(verified) {
             return Err(Error::Object(
@@ -156,9 +160,9 @@ impl Volume {
         Ok(())
     }
 
-    /// Scans every folder of the volume for data that no listing shows. `is_own` selects the
+    /// Scans every folder of the volume for data that no listing shows. `belongs_to_holdfast` selects the
     /// entries in a drive's top folder that belong to Holdfast, which are skipped.
-    pub fn leftovers(&self, is_own: impl Fn(&str) -> bool) -> Result<Leftovers> {
+    pub fn leftovers(&self, belongs_to_holdfast: impl Fn(&str) -> bool) -> Result<Leftovers> {
         let (sets, mut leftovers) = (self.mounted_sets()?, Leftovers::default());
         let roots: Vec<_> = sets
             .iter()
@@ -168,7 +172,8 @@ impl Volume {
         for (index, root) in roots.iter().enumerate() {
             for (path, is_folder) in entries(root)? {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
-                if [SYSTEM_FOLDER, RETIRED_FOLDER, "lost+found"].contains(&&*name) || is_own(&name)
+                if [SYSTEM_FOLDER, RETIRED_FOLDER, "lost+found"].contains(&&*name)
+                    || belongs_to_holdfast(&name)
                 {
                     continue;
                 }
@@ -221,10 +226,10 @@ impl Volume {
                         .filter_map(|it| fs::read_to_string(it.join(RETIRED_ID)).ok()),
                 ),
         );
-        let is_behind = |folder: &&PathBuf| {
+        let was_missed_by_retirement = |folder: &&PathBuf| {
             id_in(&folder.join(SYSTEM_FOLDER)).is_some_and(|id| retired.contains(&id))
         };
-        folders.iter().filter(is_behind).collect()
+        folders.iter().filter(was_missed_by_retirement).collect()
     }
 
     /// Retires the volume: removes the empty folders of buckets, and renames MinIO's own folder.
@@ -239,8 +244,9 @@ impl Volume {
                 1 => root.join(RETIRED_FOLDER),
                 _ => root.join(format!("{RETIRED_FOLDER}-{number}")),
             });
-            let (from, mut free) = (root.join(SYSTEM_FOLDER), names.filter(|it| !it.exists()));
-            let to = free.next().expect("the names never end");
+            let (from, mut unused_names) =
+                (root.join(SYSTEM_FOLDER), names.filter(|it| !it.exists()));
+            let to = unused_names.next().expect("the names never end");
             if self.folders.len() > 1 {
                 let _only_needed_for_absent_drives = fs::write(root.join(RETIRED_ID), self.id());
             }
@@ -273,7 +279,7 @@ fn remove_empty_folders(folder: &Path) {
 
 fn count_uploads(root: &Path) -> u64 {
     let (uploads, mut count) = (root.join(SYSTEM_FOLDER).join("multipart"), 0);
-    let _unreadable_ones_stay_too = for_each_subfolder(&uploads, |key| {
+    let _unreadable_folders_are_skipped = for_each_subfolder(&uploads, |key| {
         let _likewise = for_each_subfolder(&uploads.join(key), |_| count += 1);
     });
     count
@@ -329,7 +335,7 @@ impl LeftoverScan<'_> {
             .strip_suffix(FOLDER_SUFFIX)
             .map_or(path.to_string(), |it| format!("{it}/"));
         let is_clean = votes::decide(self.sets, self.bucket, &key).is_ok_and(|it| {
-            let is_covered = it.folders.iter().all(|folder| it.covers(&folder.1));
+            let is_covered = it.folders.iter().all(|folder| it.all_accepted(&folder.1));
             is_covered && !it.is_tied && !it.has_damage && !it.folders.is_empty()
         });
         if !is_clean {

@@ -13,9 +13,9 @@ impl Volume {
         let Some(file) = self.system_file(path)? else {
             return Ok(None);
         };
-        let opened = || self.kms_key.as_ref()?.open_config(path, &file);
+        let decrypted = || self.kms_key.as_ref()?.open_config(path, &file);
         let parsed = serde_json::from_slice(&file).ok();
-        let parsed = parsed.or_else(|| serde_json::from_slice(&opened()?).ok());
+        let parsed = parsed.or_else(|| serde_json::from_slice(&decrypted()?).ok());
         parsed.map(Some).ok_or_else(|| {
             Error::Volume(format!(
                 "MinIO's {SYSTEM_FOLDER}/{path} is encrypted, and MINIO_KMS_SECRET_KEY does not open it: set the value that MinIO had. \

@@ -39,7 +39,7 @@ pub(crate) struct Decision {
 
 impl Decision {
     /// Returns whether all these versions are accepted.
-    pub(crate) fn covers(&self, records: &[Record]) -> bool {
+    pub(crate) fn all_accepted(&self, records: &[Record]) -> bool {
         let by_id: HashMap<_, _> = self
             .versions
             .iter()
@@ -89,13 +89,13 @@ pub(crate) fn decide(sets: &[Set], bucket: &str, key: &str) -> Result<Decision> 
 }
 
 fn decide_in(set: &Set, path: &str, decision: &mut Decision) -> Result<()> {
-    let (mut folders, mut unknown, mut cause) = (Vec::new(), set.missing(), None);
+    let (mut folders, mut unreadable_drives, mut cause) = (Vec::new(), set.missing(), None);
     for drive in &set.drives {
         let folder = drive.root.join(path);
         match xl_meta::read_records(&folder) {
             Ok(records) => folders.push((folder, records)),
             Err(error) if !is_absent(&error) => {
-                (unknown, decision.has_damage) = (unknown + 1, true);
+                (unreadable_drives, decision.has_damage) = (unreadable_drives + 1, true);
                 cause = Some(format!("{}: {error}", folder.display()));
             }
             Err(_) if folder.join("xl.json").is_file() => {
@@ -103,7 +103,7 @@ fn decide_in(set: &Set, path: &str, decision: &mut Decision) -> Result<()> {
                     "it has MinIO's format from before 2020, which Holdfast can't read in place: {ONLINE_IMPORT}"
                 )));
             }
-            Err(_) => unknown += usize::from(drive.is_healing),
+            Err(_) => unreadable_drives += usize::from(drive.is_healing),
         }
     }
     let undecided = || {
@@ -112,7 +112,7 @@ fn decide_in(set: &Set, path: &str, decision: &mut Decision) -> Result<()> {
             "too few of MinIO's drives have readable metadata of it ({cause}): mount the others, or restore it from a backup"
         ))
     };
-    if set.is_majority(unknown) {
+    if set.is_majority(unreadable_drives) {
         return Err(undecided());
     }
     for votes in group(&folders) {
@@ -120,13 +120,15 @@ fn decide_in(set: &Set, path: &str, decision: &mut Decision) -> Result<()> {
         let needed = layout.map_or(set.width.div_ceil(2), |it| it.data_shards);
         if votes.len() >= needed {
             let (record, is_tied) = most_common(&votes);
-            decision.is_tied |= is_tied || votes.len() * 2 <= set.width - unknown;
+            decision.is_tied |= is_tied || votes.len() * 2 <= set.width - unreadable_drives;
             let holders = votes.iter().map(|it| (it.0.clone(), it.1.shard)).collect();
             decision.versions.push(QuorumVersion {
                 record: record.clone(),
                 holders,
             });
-        } else if votes.len() + unknown >= needed && set.is_majority(votes.len() + unknown) {
+        } else if votes.len() + unreadable_drives >= needed
+            && set.is_majority(votes.len() + unreadable_drives)
+        {
             return Err(undecided());
         }
     }

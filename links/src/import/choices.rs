@@ -96,7 +96,7 @@ impl Finding {
     }
 
     /// Whether this store may have the only copy of the object.
-    const fn is_only_here(&self) -> bool {
+    const fn may_be_only_copy(&self) -> bool {
         self.is_absent() || matches!(self.cause, Cause::Older(_))
     }
 
@@ -172,7 +172,7 @@ pub(super) fn digest(state: &Value) -> String {
 /// local state stays valid while only that state changes. Otherwise a frequently written key could
 /// never be resolved.
 fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> String {
-    let there = digest(
+    let source_digest = digest(
         &findings
             .iter()
             .map(|it| {
@@ -185,12 +185,12 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
             .collect(),
     );
     if let Some(record) =
-        record.filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&there))
+        record.filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&source_digest))
     {
         return record.difference.fingerprint.clone();
     }
     let own = findings.iter().flat_map(|it| &it.own);
-    there
+    source_digest
         + &digest(
             &own.map(|it| json!([it.uid.to_string(), SourceState::from(it)]))
                 .collect(),
@@ -238,7 +238,7 @@ impl KeySync<'_> {
             Outcome::default(),
         );
         // The second round checks the result of a choice.
-        for is_first in [true, false] {
+        for is_first_round in [true, false] {
             let compared = sync.run(listed.take()).boxed().await?;
             if compared.needs_mirror {
                 metadata.compare_mirrored_key(pair.bucket, self.key).await?;
@@ -248,8 +248,8 @@ impl KeySync<'_> {
             outcome.set_aside += compared.set_aside;
             outcome.removed += compared.removed;
             outcome.deleted_at_source = absent as u64;
-            let Some(difference) = self.summary(findings, record) else {
-                if record.is_some() || !is_first {
+            let Some(difference) = self.combine_findings(findings, record) else {
+                if record.is_some() || !is_first_round {
                     metadata
                         .clear_difference(pair, Subject::Key(self.key.to_owned()))
                         .await?;
@@ -262,16 +262,16 @@ impl KeySync<'_> {
                 .await?
                 .or(confirmed)
             {
-                Some(Choice::Here) if is_first => {
+                Some(Choice::Here) if is_first_round => {
                     for finding in findings {
                         sync.keep_local(finding).await?;
                     }
-                    if findings.iter().any(Finding::is_only_here) {
+                    if findings.iter().any(Finding::may_be_only_copy) {
                         metadata.compare_mirrored_key(pair.bucket, self.key).await?;
                     }
                     continue;
                 }
-                Some(Choice::There) if is_first => {
+                Some(Choice::There) if is_first_round => {
                     for finding in findings {
                         sync.keep_source(finding).boxed().await?;
                     }
@@ -294,11 +294,11 @@ impl KeySync<'_> {
     pub(super) async fn record_loss_at_source(&self) -> Result<()> {
         let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
         let findings = self.run(None).boxed().await?.findings;
-        if findings.iter().any(Finding::is_only_here) {
+        if findings.iter().any(Finding::may_be_only_copy) {
             let record = metadata
                 .difference(pair, &Subject::Key(self.key.to_owned()))
                 .await?;
-            if let Some(difference) = self.summary(&findings, record.as_ref()) {
+            if let Some(difference) = self.combine_findings(&findings, record.as_ref()) {
                 metadata.record_difference(pair, difference).await?;
             }
         }
@@ -306,7 +306,7 @@ impl KeySync<'_> {
     }
 
     /// Combines a key's findings into the one difference that is stored for the key.
-    fn summary(
+    fn combine_findings(
         &self,
         findings: &[Finding],
         record: Option<&DifferenceRecord>,
@@ -344,8 +344,8 @@ impl KeySync<'_> {
                 skips_refused: true,
                 ..Mode::FETCH_ALL
             };
-            let rest = KeySync { mode, ..*self };
-            if let Err(error) = rest.run(None).boxed().await
+            let remaining_sync = KeySync { mode, ..*self };
+            if let Err(error) = remaining_sync.run(None).boxed().await
                 && error.is_transient()
             {
                 return Ok(Outcome {
@@ -361,7 +361,7 @@ impl KeySync<'_> {
     }
 
     async fn keep_local(&self, finding: &Finding) -> Result<()> {
-        let sighting = match finding.cause {
+        let reason = match finding.cause {
             // The difference stays recorded, as accepted.
             Cause::Lost
             | Cause::Unknown
@@ -377,7 +377,7 @@ impl KeySync<'_> {
         Ok(self
             .engine
             .metadata
-            .record_import_seen(&finding.version, finding.source_state(), sighting)
+            .record_import_seen(&finding.version, finding.source_state(), reason)
             .await?)
     }
 
@@ -398,12 +398,12 @@ impl KeySync<'_> {
                     .relabel_imported(own, theirs.clone(), theirs.clone())
                     .await?
             }
-            (Cause::BothWrote, _) => self.write_on_top(finding).await?,
+            (Cause::BothWrote, _) => self.copy_as_current_version(finding).await?,
             // After a sync, a copy is still outdated only if a client has changed it.
             (Cause::Outdated(_), Some(own))
                 if self.mode.repairs && own.is_current && own.version_id.is_null() =>
             {
-                self.write_on_top(finding).await?
+                self.copy_as_current_version(finding).await?
             }
             _ => {}
         }
@@ -411,7 +411,7 @@ impl KeySync<'_> {
     }
 
     /// Writes the source's version as an ordinary new object, which becomes current here.
-    async fn write_on_top(&self, finding: &Finding) -> Result<()> {
+    async fn copy_as_current_version(&self, finding: &Finding) -> Result<()> {
         let mode = CopyMode::on_top_of(finding.own.as_ref());
         self.engine
             .copy_version(self.source, &finding.version, mode)

@@ -196,11 +196,11 @@ impl VersionCopy<'_> {
         // Assume that the ETag is an MD5: most stores follow AWS, and a proxy may hide that a store
         // is AWS. The assumption may be wrong for MinIO, and for a Holdfast that has itself
         // imported the object.
-        let is_only_check = description.has_server_key
+        let etag_is_only_check = description.has_server_key
             && description.checksum.is_none()
             && !self.source.was_minio();
         if self.source.checks_etag_of(self.version)
-            && (description.has_md5_etag() || is_only_check)
+            && (description.has_md5_etag() || etag_is_only_check)
             && self.version.size > 0
             && !mutant::active(Mutant::ImportIgnoresBytes)
         {
@@ -221,7 +221,7 @@ impl VersionCopy<'_> {
             acl: None,
         };
         match self.owner.put_object(input, body).await {
-            Err(error) if error.code() == ErrorCode::BadDigest => Err(damaged()),
+            Err(error) if error.code() == ErrorCode::BadDigest => Err(digest_mismatch_error()),
             stored => Ok(stored.map(drop)?),
         }
     }
@@ -268,7 +268,7 @@ impl VersionCopy<'_> {
                 .etag
                 .starts_with(&hex::encode(Md5::digest(md5s.concat())))
         {
-            return Err(damaged());
+            return Err(digest_mismatch_error());
         }
         let input = CompleteMultipartUploadInput {
             bucket,
@@ -314,9 +314,9 @@ impl VersionCopy<'_> {
             .map(|it| it.expect("the body has ended"))
             .boxed()
             .shared();
-        let (slot, at_end) = (body.digests.clone(), digests.clone());
+        let (slot, final_digests) = (body.digests.clone(), digests.clone());
         let end = stream::poll_fn(move |_| {
-            slot.fill(at_end.clone());
+            slot.fill(final_digests.clone());
             std::task::Poll::Ready(None)
         });
         body.stream = body.stream.chain(end).boxed();
@@ -332,7 +332,7 @@ impl VersionCopy<'_> {
     }
 }
 
-fn damaged() -> TransferError {
+fn digest_mismatch_error() -> TransferError {
     TransferError::Refused(
         "the received bytes do not match its ETag or checksum, so they were not stored. If the source's ETags are no \
          MD5s, `--keep there` skips that check"

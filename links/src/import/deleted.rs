@@ -102,7 +102,7 @@ impl Engine {
     ) -> Result<()> {
         let candidates = keys
             .values()
-            .flat_map(|(theirs, own)| absent_copies(own, theirs));
+            .flat_map(|(theirs, local_state)| absent_copies(local_state, theirs));
         let hidden = self.hidden_copies(source, candidates.collect()).await?;
         let hidden: std::collections::HashSet<_> = hidden.iter().map(|it| it.uid).collect();
         for (_, state) in keys.values_mut() {
@@ -276,9 +276,9 @@ impl KeySync<'_> {
             return Ok(Disposal::RecordConflict);
         }
         let metadata = &self.engine.metadata;
-        let is_doubtful = !source.has_later_version_than(metadata, copy).await?
+        let may_be_lost_by_rollback = !source.has_later_version_than(metadata, copy).await?
             && (mode.is_disputed || source.may_have_rolled_back(metadata).await?);
-        Ok(match is_doubtful {
+        Ok(match may_be_lost_by_rollback {
             true => Disposal::RecordConflict,
             false => Disposal::SetAside,
         })

@@ -38,7 +38,7 @@ impl<'a> WipeCheck<'a> {
         }
     }
 
-    pub(super) fn refusal(&self) -> TransferError {
+    pub(super) fn wiped_error(&self) -> TransferError {
         TransferError::Refused(format!(
             "the source has none of its earlier objects: check its address and its drives. If they were deleted on \
              purpose, run `holdfast admin import sync {} --allow-empty`",
@@ -65,7 +65,7 @@ impl<'a> WipeCheck<'a> {
             return Ok(());
         }
         match self.looks_wiped().await? {
-            true => Err(self.refusal()),
+            true => Err(self.wiped_error()),
             false => Ok(()),
         }
     }

@@ -120,21 +120,21 @@ impl Source {
         Ok(self.history(metadata).await?.has_older_state)
     }
 
-    /// Returns whether the source still has a later version than the local copy `own`. If so, a
-    /// rollback can't explain why the source lacks `own`, because a rollback would have removed all
+    /// Returns whether the source still has a later version than the local copy `local_copy`. If so, a
+    /// rollback can't explain why the source lacks `local_copy`, because a rollback would have removed all
     /// later versions too.
     pub(super) async fn has_later_version_than(
         &self,
         metadata: &Metadata,
-        own: &Version,
+        local_copy: &Version,
     ) -> Result<bool> {
-        if self.facts.intact_until_ms <= Some(own.last_modified_ms) {
+        if self.facts.intact_until_ms <= Some(local_copy.last_modified_ms) {
             return Ok(false);
         }
         let newest_intact = &self.history(metadata).await?.newest_intact;
         let Some(newest_intact) = newest_intact
             .as_ref()
-            .filter(|it| it.last_modified_ms > own.last_modified_ms)
+            .filter(|it| it.last_modified_ms > local_copy.last_modified_ms)
         else {
             return Ok(false);
         };
@@ -156,7 +156,7 @@ impl Source {
     }
 
     async fn scan_for_rollback(&self, metadata: &Metadata) -> Result<RollbackEvidence> {
-        let mut history = RollbackEvidence {
+        let mut evidence = RollbackEvidence {
             newest_intact: None,
             has_older_state: has_earlier_setting(metadata, self.bucket).await?,
         };
@@ -166,18 +166,18 @@ impl Source {
             for (key, (listed, state)) in &page.keys {
                 // List the key again: its copy here may be of a version that was written after the
                 // page was listed.
-                history.has_older_state = history.has_older_state
+                evidence.has_older_state = evidence.has_older_state
                     || has_older_object(listed, state)
                         && has_older_object(&self.versions_of(key).await?, state);
             }
             let listed = page.keys.into_values().flat_map(|it| it.0);
-            history.newest_intact = listed
+            evidence.newest_intact = listed
                 .filter(|it| Some(it.last_modified_ms) <= self.facts.intact_until_ms)
-                .chain(history.newest_intact)
+                .chain(evidence.newest_intact)
                 .max_by_key(|it| it.last_modified_ms);
             next = page.next;
         }
-        Ok(history)
+        Ok(evidence)
     }
 }
 

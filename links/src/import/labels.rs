@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_can_be_lifted_but_does_not_vanish() {
+    fn a_lifted_legal_hold_is_merged_and_an_absent_one_conflicts() {
         let (held, lifted) = (labels("", Some(true)), labels("", Some(false)));
         assert_eq!(merge(Some(&held), &held, &labels("", None), 0), None);
         assert_eq!(merge(Some(&held), &held, &lifted, 0), Some(lifted));

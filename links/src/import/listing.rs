@@ -104,8 +104,8 @@ impl Merge<'_> {
             page.keys.retain(|key, _| is_new(key));
             page.prefixes.retain(|it| is_new(it));
             let next = page.next.clone();
-            let (more, end) = self.merge(&query, page).await?;
-            entries.extend(more);
+            let (merged_entries, end) = self.merge(&query, page).await?;
+            entries.extend(merged_entries);
             match (next, end) {
                 (Some(next), Some(end)) if entries.len() < query.limit && end.is_source_page => {
                     (from, query.after, list.limit) = (next, Some(end.name), PAGE_LEN);
@@ -172,7 +172,7 @@ impl Merge<'_> {
         });
         let keys: Vec<&str> = page.keys.keys().map(String::as_str).collect();
         let prefixes: Vec<&str> = page.prefixes.iter().map(String::as_str).collect();
-        let touched = self
+        let locally_known = self
             .engine
             .metadata
             .locally_known_names(query.bucket, &keys, &prefixes)
@@ -183,7 +183,7 @@ impl Merge<'_> {
             let untouched = page
                 .keys
                 .iter()
-                .filter(|(key, _)| !touched.contains(key.as_bytes()));
+                .filter(|(key, _)| !locally_known.contains(key.as_bytes()));
             untouched
                 .map(|(key, listed)| {
                     (
@@ -194,31 +194,32 @@ impl Merge<'_> {
                 .collect()
         };
 
-        let own = self.engine.list_local(query, self.has_versions).await?;
-        let own_end = own
+        let local_page = self.engine.list_local(query, self.has_versions).await?;
+        let local_end = local_page
             .entries
             .last()
-            .filter(|_| own.truncated)
+            .filter(|_| local_page.truncated)
             .map(|it| PageEnd {
                 name: name_of(it).to_vec(),
                 is_source_page: false,
             });
-        let end = source_end.into_iter().chain(own_end).min();
+        let end = source_end.into_iter().chain(local_end).min();
         let is_on_page = |name: &[u8]| end.as_ref().is_none_or(|end| name <= &end.name[..]);
-        for group in own.entries.chunk_by(|a, b| name_of(a) == name_of(b)) {
+        for group in local_page.entries.chunk_by(|a, b| name_of(a) == name_of(b)) {
             merged
                 .entry(name_of(&group[0]).to_vec())
                 .or_insert_with(|| group.to_vec());
         }
         merged.retain(|name, _| is_on_page(name));
         if !self.source.facts.is_switched {
-            self.follow_source(&page, &mut merged, is_on_page).await?;
+            self.apply_source_changes(&page, &mut merged, is_on_page)
+                .await?;
             self.hide_deleted_folders(&page, &mut merged).await?;
         }
         for prefix in page.prefixes.into_iter().map(String::into_bytes) {
             if is_on_page(&prefix)
                 && !merged.contains_key(&prefix)
-                && (!touched.contains(&prefix) || self.has_visible_key(&prefix).await?)
+                && (!locally_known.contains(&prefix) || self.has_visible_key(&prefix).await?)
             {
                 merged.insert(prefix.clone(), vec![ListEntry::CommonPrefix(prefix)]);
             }
@@ -228,7 +229,7 @@ impl Merge<'_> {
 
     /// Applies the source's overwrites and deletes to the copies in `merged`, so that the listing
     /// shows the same state as a read of each key.
-    async fn follow_source(
+    async fn apply_source_changes(
         &self,
         page: &Page,
         merged: &mut Entries,
@@ -255,11 +256,11 @@ impl Merge<'_> {
         if keys.is_empty() {
             return Ok(());
         }
-        let (mut known, mut unknown) = (BTreeMap::new(), Vec::new());
+        let (mut known, mut needs_lookup) = (BTreeMap::new(), Vec::new());
         for (key, state) in engine.metadata.import_states(source.bucket, &keys).await? {
-            let follows =
+            let follows_source =
                 self.has_versions || state.versions.first().is_some_and(Version::is_imported);
-            if state.is_detached() || !follows {
+            if state.is_detached() || !follows_source {
                 continue;
             }
             let key = transfer::text(key)?;
@@ -267,13 +268,13 @@ impl Merge<'_> {
                 source.is_unsorted || source.facts.hides_keys && key.contains('/');
             let listed = page.keys.get(&key).cloned();
             if source.is_versioned || listed.is_none() && may_be_unlisted {
-                unknown.push((key, state));
+                needs_lookup.push((key, state));
             } else {
                 let theirs = source.versions(&key, listed.unwrap_or_default());
                 known.insert(key, (theirs, state));
             }
         }
-        known.append(&mut engine.look_up_keys(source, unknown).await?);
+        known.append(&mut engine.look_up_keys(source, needs_lookup).await?);
         engine.hide_deleted(source, &mut known).await?;
         for (key, (theirs, state)) in known {
             let mut versions = self.merged_versions(state, theirs);
@@ -311,11 +312,11 @@ impl Merge<'_> {
     /// are imported.
     fn merged_versions(&self, mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
         let mut versions = std::mem::take(&mut state.versions);
-        let follows = !self.source.facts.is_switched;
+        let follows_source = !self.source.facts.is_switched;
         let is_overridden = |it: &Version| state.is_overridden(&it.version_id.0);
         if let Some(null) = at_source
             .iter()
-            .find(|it| follows && it.version_id.is_null() && !is_overridden(it))
+            .find(|it| follows_source && it.version_id.is_null() && !is_overridden(it))
         {
             versions.retain(|it| {
                 !(it.is_imported()
@@ -324,7 +325,8 @@ impl Merge<'_> {
                     && it.last_modified_ms <= null.last_modified_ms)
             });
         }
-        let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
+        let local_ids: std::collections::HashSet<_> =
+            versions.iter().map(|it| &it.version_id).collect();
         // A copy that a client has retagged stays in `at_source`, because it marks where the
         // source's newer versions end. Dates alone can't show that: the copy's date may lack the
         // milliseconds.
@@ -336,14 +338,16 @@ impl Merge<'_> {
         at_source.retain(|it| !is_overridden(it) || copies.contains(&it.version_id));
         let first_copy = versions.iter().take_while(|it| !it.is_imported()).count();
         let copied_ms = versions.get(first_copy).map(|it| it.last_modified_ms);
-        let newer = at_source
+        let newer_count = at_source
             .iter()
             .take_while(|it| {
-                follows && !here.contains(&it.version_id) && Some(it.last_modified_ms) >= copied_ms
+                follows_source
+                    && !local_ids.contains(&it.version_id)
+                    && Some(it.last_modified_ms) >= copied_ms
             })
             .count();
-        at_source.retain(|it| !here.contains(&it.version_id));
-        versions.splice(first_copy..first_copy, at_source.drain(..newer));
+        at_source.retain(|it| !local_ids.contains(&it.version_id));
+        versions.splice(first_copy..first_copy, at_source.drain(..newer_count));
         versions.extend(at_source);
         for (index, version) in versions.iter_mut().enumerate() {
             version.is_current = index == 0;

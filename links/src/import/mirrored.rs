@@ -38,7 +38,7 @@ pub(super) fn is_unknown(theirs: &Version, state: &KeyState) -> bool {
 
 /// Whether `known` has the tags of `theirs`, and a lock that is at least as strong. Retention dates
 /// are compared in whole seconds, because some stores keep no more.
-fn covers(known: &SourceState, theirs: &SourceState) -> bool {
+fn includes_tags_and_lock(known: &SourceState, theirs: &SourceState) -> bool {
     let until = |it: &SourceState| it.lock.retention.map(|it| it.until_ms / 1000);
     let is_held = |it: &SourceState| it.lock.legal_hold == Some(true);
     (theirs.tags.is_empty() || known.tags == theirs.tags)
@@ -71,7 +71,8 @@ impl KeySync<'_> {
             return Ok(Some(Cause::UnknownLock(headers)));
         }
         let found = description.to_source_state(&theirs.etag);
-        Ok((!known.iter().any(|it| covers(it, &found))).then_some(Cause::RelabelledCopy(found)))
+        Ok((!known.iter().any(|it| includes_tags_and_lock(it, &found)))
+            .then_some(Cause::RelabelledCopy(found)))
     }
 }
 

@@ -74,7 +74,7 @@ struct Walk {
     /// Set once a key was still unreadable after all of [`OUTAGE_RETRY_SECONDS`]. Later keys are
     /// then not retried.
     retries_exhausted: AtomicBool,
-    ahead: Mutex<KeysInFlight>,
+    keys_in_flight: Mutex<KeysInFlight>,
     /// Set during a copy pass whose source is MinIO's volume.
     volume: Option<VolumePass>,
 }
@@ -88,7 +88,7 @@ impl Engine {
                 Err(error) => error,
             };
             import.job.pass.error = Some(error.to_string());
-            let _reported_by_the_worker_too = self.metadata.save_import(&import).await;
+            let _save_error_is_ignored = self.metadata.save_import(&import).await;
             Err(error)
         })
     }
@@ -214,7 +214,7 @@ impl Engine {
         let facts = &mut import.job.source;
         facts.may_be_emptied = looks_wiped;
         if looks_wiped {
-            return Err(check.refusal());
+            return Err(check.wiped_error());
         }
         facts.created = created.or(facts.created.take());
         (facts.clock_ahead_ms, facts.has_whole_seconds) = clock;
@@ -246,7 +246,7 @@ impl Engine {
             engine: self.clone(),
             waiting_keys: Semaphore::new(source.remote.parallel),
             retries_exhausted: AtomicBool::new(false),
-            ahead: Mutex::default(),
+            keys_in_flight: Mutex::default(),
             volume,
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
@@ -291,7 +291,7 @@ impl Engine {
             let step = tokio::select! {
                 step = steps.try_next() => step?,
                 _ = timer.tick() => {
-                    let bytes = tally.bytes + walk.ahead.lock().received_bytes();
+                    let bytes = tally.bytes + walk.keys_in_flight.lock().received_bytes();
                     let pass = &mut import.job.pass;
                     pass.tally = Tally { bytes, ..tally.clone() };
                     let obstacle = walk.source.remote.obstacle();
@@ -313,7 +313,7 @@ impl Engine {
                     outcome,
                 }) => {
                     pass.error = None;
-                    walk.ahead.lock().pop();
+                    walk.keys_in_flight.lock().pop();
                     tally.versions += versions;
                     tally.bytes += bytes;
                     tally.newest_ms = tally.newest_ms.max(newest_ms);
@@ -379,13 +379,14 @@ impl Walk {
             let newest_ms = listed.iter().map(|it| it.last_modified_ms).max();
             // The versions of a page's last key may continue on the next page, so that key is
             // listed again separately.
-            let is_cut =
+            let continues_on_next_page =
                 self.source.is_versioned && page.next.as_ref().is_some_and(|it| it.after == key);
-            let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_current);
+            let is_complete =
+                !continues_on_next_page && listed.first().is_some_and(|it| it.is_current);
             let listed = is_complete.then_some((listed, state));
             let (walk, mode) = (Arc::clone(self), self.mode.filter(|_| key != cursor.after));
             let record = page.records.remove(&key);
-            let received = self.ahead.lock().push(bytes);
+            let received = self.keys_in_flight.lock().push(bytes);
             work.push(Box::pin(async move {
                 let outcome = match mode {
                     Some(mode) => {
@@ -521,7 +522,7 @@ impl Walk {
         // After an error from the source, a probe tells whether the source is down or only this key
         // fails. A transient error is retried once even if the probe succeeds, because an outage
         // may have ended just before the probe.
-        for is_last in [false, true] {
+        for is_last_try in [false, true] {
             match &result {
                 _ if is_locally_unavailable(&result)
                     && mode.repairs
@@ -531,7 +532,7 @@ impl Walk {
                 }
                 Err(TransferError::Remote(error)) => {
                     self.source.probe().await?;
-                    if error.is_transient() && !is_last {
+                    if error.is_transient() && !is_last_try {
                         result = attempt(None).await;
                     }
                 }

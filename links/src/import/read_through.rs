@@ -131,10 +131,10 @@ impl Engine {
         {
             // The source's current version is older than the copy here. That is legitimate if a
             // client has deleted the newer versions there by their ids.
-            let is_uncovered = copy.version_id != theirs.version_id
+            let newer_versions_were_deleted = copy.version_id != theirs.version_id
                 && source.find(key, Some(&copy.version_id.0)).await?.is_none()
                 && self.is_hidden(&source, &own).await?;
-            return Ok(if is_uncovered {
+            return Ok(if newer_versions_were_deleted {
                 found(theirs)
             } else {
                 SourceLookup::Here

@@ -129,9 +129,9 @@ impl Source {
         };
         if setting.name == "policy" {
             for end in ['"', '/', '*'] {
-                let [there, here] = [&self.remote_name, self.name.as_str()]
+                let [source_arn, local_arn] = [&self.remote_name, self.name.as_str()]
                     .map(|name| format!("arn:aws:s3:::{name}{end}"));
-                document = document.replace(&there, &here);
+                document = document.replace(&source_arn, &local_arn);
             }
         }
         Ok(Some(document))
@@ -205,16 +205,16 @@ impl Source {
     }
 
     /// Returns whether the local bucket has a setting that conflicts with the source's document
-    /// `there`. That is so if the import would replace a setting that the user chose, or would keep
+    /// `source_document`. That is so if the import would replace a setting that the user chose, or would keep
     /// a lifecycle configuration or policy that the source lacks.
     async fn conflicts_with_local(
         &self,
         engine: &Engine,
         bucket: BucketId,
         setting: Setting,
-        there: Option<&str>,
+        source_document: Option<&str>,
     ) -> Result<bool> {
-        let here = engine
+        let local_document = engine
             .local_setting(
                 &Self {
                     bucket,
@@ -230,12 +230,13 @@ impl Source {
             "publicAccessBlock",
         ]
         .contains(&setting.name);
-        let is_chosen = here
+        let is_chosen = local_document
             .as_ref()
             .is_some_and(|it| !has_default || it.contains("<DefaultRetention>"));
         Ok(is_chosen
-            && (there.is_some() || setting.is_risky())
-            && setting.canonical_form(self, here.as_deref()) != setting.canonical_form(self, there))
+            && (source_document.is_some() || setting.is_risky())
+            && setting.canonical_form(self, local_document.as_deref())
+                != setting.canonical_form(self, source_document))
     }
 
     async fn needs_kms_key(&self, engine: &Engine, existing: Option<BucketId>) -> Result<bool> {
@@ -265,7 +266,8 @@ impl Source {
             )));
         }
         let mut settings = Settings::default();
-        let is_unlike_source = !engine.gateway.is_like_minio() && self.is_minio().await?;
+        let only_source_behaves_like_minio =
+            !engine.gateway.is_like_minio() && self.is_minio().await?;
         for setting in self.imported_settings() {
             let name = setting.name;
             let document = self.document(setting, &mut settings.notes).await;
@@ -306,7 +308,7 @@ impl Source {
                 );
             }
             let note = match (name, &document) {
-                ("cors", None) if is_unlike_source => Some(
+                ("cors", None) if only_source_behaves_like_minio => Some(
                     "MinIO lets web pages of every origin send requests: if browsers use this bucket, give it a CORS rule",
                 ),
                 ("encryption", Some(it)) if it.contains("aws:kms") => Some(
@@ -320,7 +322,7 @@ impl Source {
             settings.notes.extend(note.map(str::to_owned));
             settings.documents.push((setting, document));
         }
-        if is_unlike_source {
+        if only_source_behaves_like_minio {
             settings.notes.push("MinIO reads the key /a as a: if an application's keys begin with a slash, run Holdfast with --drop-leading-slashes".to_owned());
         }
         if self.is_denied("tagging").await? {

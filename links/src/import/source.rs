@@ -295,7 +295,7 @@ impl Source {
             Err(error) if matches!(error.status(), Some(400 | 404 | 405)) => {
                 let mut versions = self.versions_of(key).await?.into_iter();
                 return match versions.find(|it| id.is_none_or(|id| it.version_id.0 == id)) {
-                    Some(found) if !found.is_delete_marker => Err(unreadable(error)),
+                    Some(found) if !found.is_delete_marker => Err(convert_read_error(error)),
                     None if self.is_versioned && self.facts.hides_keys => {
                         Ok(unlisted_marker(&error, id.is_none()).map(|it| self.version(key, it)))
                     }
@@ -357,7 +357,7 @@ impl Source {
 
     /// Sends a read of `version`. Fails with `Changed` if the response has another ETag.
     async fn send(version: &Version, request: Request) -> Result<Response> {
-        let response = request.send().await.map_err(unreadable)?;
+        let response = request.send().await.map_err(convert_read_error)?;
         match response.header("etag").map(|it| it.trim_matches('"')) {
             Some(etag) if etag != version.etag && version.size > 0 => Err(TransferError::Changed),
             _ => Ok(response),
@@ -445,7 +445,7 @@ impl Source {
 
     /// Wraps a body so that it ends with an error unless it has exactly `len` bytes.
     fn with_exact_len(&self, body: Body, len: u64, transfer: Transfer) -> ByteStream {
-        let broken = |cause: &dyn std::fmt::Display| {
+        let download_error = |cause: &dyn std::fmt::Display| {
             S3Error::message(
                 ErrorCode::IncompleteBody,
                 format!("The download from the source of the import failed: {cause}."),
@@ -469,7 +469,7 @@ impl Source {
                     .try_next()
                     .await
                     .inspect_err(|error| transfer.record_failure(error));
-                match piece.map_err(|error| broken(&error))? {
+                match piece.map_err(|error| download_error(&error))? {
                     Some(piece) if piece.len() as u64 <= left => {
                         let left = left - piece.len() as u64;
                         transfer.record_bytes(piece.len());
@@ -479,7 +479,7 @@ impl Source {
                         Ok(Some((piece, (body, left, transfer))))
                     }
                     None if left == 0 => Ok(None),
-                    _ => Err(broken(&"its length is not the listed one")),
+                    _ => Err(download_error(&"its length is not the listed one")),
                 }
             },
         )
@@ -495,7 +495,7 @@ impl Source {
             .await
         {
             Err(error) if matches!(error.status(), Some(400 | 416 | 501)) => Ok(None),
-            response => Ok(Some(response.map_err(unreadable)?)),
+            response => Ok(Some(response.map_err(convert_read_error)?)),
         }
     }
 
@@ -595,7 +595,7 @@ fn message_of(error: Error) -> String {
 }
 
 /// Converts the error from reading a version that the source has listed.
-fn unreadable(error: Error) -> TransferError {
+fn convert_read_error(error: Error) -> TransferError {
     match error.status() {
         Some(404) => TransferError::Changed,
         Some(_) if error.code() == volume::UNSUPPORTED => TransferError::Local(S3Error::message(

@@ -60,7 +60,7 @@ impl Engine {
         }
         // An older release did not record which keys had differing bytes. If its last pass found
         // problems, this pass must compare all bytes again.
-        let has_unrecorded = import.job.source.url.is_none()
+        let has_unrecorded_differences = import.job.source.url.is_none()
             && import.job.pass.is_deep
             && import.job.pass.tally.problems > 0;
         if let Some(link) = import.link.as_deref().filter(|_| !phase.is_detached()) {
@@ -99,7 +99,7 @@ impl Engine {
             job.allows_empty = allow_empty;
             job.source.is_switched &= switched;
         }
-        job.pass.is_deep |= has_unrecorded;
+        job.pass.is_deep |= has_unrecorded_differences;
         job.phase = phase;
         if matches!(phase, ImportPhase::Counting | ImportPhase::Copying) {
             self.plan_volume_copy(&mut import, step == ImportStep::Release)

@@ -169,7 +169,7 @@ impl KeySync<'_> {
                 "it was named with --keys, and the source does not have it".to_owned(),
             ));
         }
-        let mut here: HashMap<_, _> = state
+        let mut unmatched_local: HashMap<_, _> = state
             .versions
             .iter()
             .map(|it| (&it.version_id, it))
@@ -181,12 +181,15 @@ impl KeySync<'_> {
             .map(|it| it.uid);
         let mut beneath = None;
         for theirs in at_source {
-            let (id, own) = (&theirs.version_id, here.remove(&theirs.version_id));
+            let (id, own) = (
+                &theirs.version_id,
+                unmatched_local.remove(&theirs.version_id),
+            );
             if own.map_or(state.is_overridden(&id.0), |it| !it.is_imported()) {
                 // The mirror compares the source's current version itself, unless it has a newer
                 // version to send first.
-                let mut old_here = state.versions.iter().skip(1);
-                if (!theirs.is_current || old_here.any(|it| it.etag == theirs.etag))
+                let mut local_noncurrent = state.versions.iter().skip(1);
+                if (!theirs.is_current || local_noncurrent.any(|it| it.etag == theirs.etag))
                     && let Some(cause) = self.old_mirrored_difference(theirs, state).boxed().await?
                 {
                     result.findings.push(Finding {
@@ -231,7 +234,7 @@ impl KeySync<'_> {
         }
         // Oldest first, so that the newest becomes current in the set-aside bucket.
         let absent = state.versions.iter().rev().filter(|it| {
-            here.contains_key(&it.version_id)
+            unmatched_local.contains_key(&it.version_id)
                 && it.is_imported()
                 && !state.is_overridden(&it.version_id.0)
         });
@@ -293,8 +296,8 @@ impl KeySync<'_> {
         // The check for a wiped source takes an imported old version as proof that the source is
         // still the same bucket. So a client's request, which is not throttled, must check the
         // source's identity before it imports such a version.
-        let is_proof = !source.is_throttled && source.predates_last_pass(theirs);
-        if position.beneath.is_none() && (position.newest.is_some() || is_proof) {
+        let would_count_as_proof = !source.is_throttled && source.predates_last_pass(theirs);
+        if position.beneath.is_none() && (position.newest.is_some() || would_count_as_proof) {
             source.check_identity().await?;
         }
         let is_noncurrent = position.beneath.is_some()
@@ -416,7 +419,7 @@ impl KeySync<'_> {
         own: &Version,
         state: &KeyState,
     ) -> Result<Option<Cause>> {
-        let (mut description, in_bytes) = match self.mode.depth {
+        let (mut description, byte_difference) = match self.mode.depth {
             Depth::Bytes => self.compare_bytes(theirs, own).await?,
             _ => (self.source.open(Method::HEAD, theirs).await?.0, None),
         };
@@ -442,9 +445,9 @@ impl KeySync<'_> {
                 return Ok(Some(cause));
             }
         }
-        let in_metadata =
+        let metadata_difference =
             (!description.has_metadata(&own.attributes)).then_some("its metadata differs");
-        let outdated = in_bytes.or(in_metadata).map(Cause::Outdated);
+        let outdated = byte_difference.or(metadata_difference).map(Cause::Outdated);
         Ok(outdated.or(description.unknown_lock.map(Cause::UnknownLock)))
     }
 

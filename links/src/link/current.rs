@@ -77,7 +77,7 @@ impl<'a> Reconciler<'a> {
                     .cloned(),
             );
         }
-        candidates.into_iter().find(|it| there.has_receipt(it))
+        candidates.into_iter().find(|it| there.matches_receipt(it))
     }
 
     /// Returns whether the destination's object may be overwritten. A version with an id keeps its
@@ -114,7 +114,7 @@ impl<'a> Reconciler<'a> {
 
     /// Checks that a version that was sent is current at the destination. If it is not, sends it
     /// again unless that could lose data.
-    pub(super) async fn confirm(
+    pub(super) async fn ensure_current(
         &mut self,
         version: &'a Version,
         mut there: HeadResult,
@@ -143,7 +143,7 @@ impl<'a> Reconciler<'a> {
                     .then_some(ConflictCause::DeletedThere)
             }
             Some(object)
-                if object.has_receipt(&sent) || self.visit.is_same(version, object).await? =>
+                if object.matches_receipt(&sent) || self.visit.is_same(version, object).await? =>
             {
                 let known = self.matching_receipt(object).unwrap_or(sent);
                 return self.adopt_current(version, object, Some(&known)).await;
@@ -153,7 +153,7 @@ impl<'a> Reconciler<'a> {
                 let is_last_write = self
                     .receipts
                     .get(&Receipt::SEEN)
-                    .is_some_and(|it| object.has_receipt(it));
+                    .is_some_and(|it| object.matches_receipt(it));
                 match (
                     object.receipt.id.is_some(),
                     version.is_delete_marker && !is_last_write,
@@ -204,14 +204,14 @@ impl<'a> Reconciler<'a> {
         version: Option<&'a Version>,
         there: &HeadResult,
     ) -> Result<bool> {
-        let theirs = json!(there.object.as_ref().map(|it| &it.receipt)).to_string();
-        let ours = json!(
+        let destination_state = json!(there.object.as_ref().map(|it| &it.receipt)).to_string();
+        let local_state = json!(
             self.versions
                 .last()
                 .map(|it| (it.uid.to_string(), &it.attributes.tags))
         )
         .to_string();
-        match self.report.choice(&theirs, &ours) {
+        match self.report.choice(&destination_state, &local_state) {
             Choice::Here if !matches!(conflict_cause, ConflictCause::OnlyThere) => {
                 let discarded = there
                     .object
@@ -227,7 +227,8 @@ impl<'a> Reconciler<'a> {
             Choice::There => self.fetch_current(there.object.as_ref()).boxed().await?,
             Choice::Here | Choice::Both => {
                 let (kind, reason) = conflict_cause.describe(self.visit.to.other_side());
-                self.report.add(kind, reason, &theirs, &ours);
+                self.report
+                    .add(kind, reason, &destination_state, &local_state);
             }
         }
         Ok(false)
@@ -304,8 +305,8 @@ impl Visit<'_> {
                 Err(TransferError::Remote(error)) if may_be_condition_error(&error) => {}
                 result => return result,
             }
-            let now = self.observe(None).await?.object;
-            if now.map(|it| it.adopted(None)) != there.map(|it| it.adopted(None)) {
+            let current = self.observe(None).await?.object;
+            if current.map(|it| it.adopted(None)) != there.map(|it| it.adopted(None)) {
                 return Err(TransferError::Changed);
             }
         }

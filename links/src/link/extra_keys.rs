@@ -72,10 +72,10 @@ impl Reconciler<'_> {
     /// Reports an object that someone else wrote at the destination, for a key whose current
     /// version no rule selects.
     pub(super) async fn check_extra_key(&mut self) -> Result<()> {
-        let (visit, there) = (self.visit, self.observe_current().await?);
+        let (visit, head) = (self.visit, self.observe_current().await?);
         // Ignore two kinds of objects at a Holdfast: a `REPLICA`, whose original was deleted here,
         // and a `PENDING` write, which that store is about to replicate to this one.
-        let Some(object) = there.object.as_ref().filter(|it| {
+        let Some(object) = head.object.as_ref().filter(|it| {
             self.matching_receipt(it).is_none()
                 && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
         }) else {
@@ -86,7 +86,7 @@ impl Reconciler<'_> {
         {
             return Ok(());
         }
-        self.resolve_conflict(ConflictCause::OnlyThere, None, &there)
+        self.resolve_conflict(ConflictCause::OnlyThere, None, &head)
             .await
             .map(drop)
     }

@@ -71,8 +71,10 @@ impl Reconciler<'_> {
 
 impl Visit<'_> {
     pub(super) fn local_request(&self, method: Method) -> Request {
-        let here = self.to.engine.local_remote(self.bucket.bucket.owner);
-        here.client.request(method, self.to.name.as_str(), self.key)
+        let local_store = self.to.engine.local_remote(self.bucket.bucket.owner);
+        local_store
+            .client
+            .request(method, self.to.name.as_str(), self.key)
     }
 
     /// Downloads the destination's object. Fails with `Changed` if it has been replaced.
@@ -109,7 +111,8 @@ impl Visit<'_> {
                 "Holdfast can't keep its object lock ({lock}). Copy it with a client, or choose `both`"
             )));
         }
-        let publish = |method| conditional(self.local_request(method), ours.map(|it| &*it.etag));
+        let conditional_request =
+            |method| conditional(self.local_request(method), ours.map(|it| &*it.etag));
         let mut headers =
             self.object_headers(&there.description.stored(), there.receipt.lock, None);
         headers.extend(self.local_encryption(there, ours).await?);
@@ -120,7 +123,7 @@ impl Visit<'_> {
             headers.extend(md5.map(|it| ("content-md5".to_owned(), STANDARD.encode(it))));
             let body = self.download(there, None).await?;
             return Ok(Self::receipt_of(
-                &publish(Method::PUT)
+                &conditional_request(Method::PUT)
                     .headers(headers)
                     .send_body(there.size, body)
                     .await?,
@@ -150,7 +153,11 @@ impl Visit<'_> {
                     &request.send_body(range.end - range.start, body).await?,
                 ));
             }
-            complete(publish(Method::POST).query("uploadId", &upload), &parts).await
+            complete(
+                conditional_request(Method::POST).query("uploadId", &upload),
+                &parts,
+            )
+            .await
         };
         let completed = copy.await;
         if completed.is_err() {
@@ -173,8 +180,8 @@ impl Visit<'_> {
         if matches!(encryption, Some(Encryption::Kms(_))) {
             return Ok(encrypted_like(encryption));
         }
-        let here = self.to.engine.local_remote(self.bucket.bucket.owner);
-        let has_default = match here
+        let local_store = self.to.engine.local_remote(self.bucket.bucket.owner);
+        let has_default = match local_store
             .client
             .request(Method::GET, self.to.name.as_str(), "")
             .query("encryption", "")

@@ -21,18 +21,19 @@ const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
 
 impl<'a> Reconciler<'a> {
     pub(super) async fn send_in_order(&mut self) -> Result<()> {
-        let wanted = self.selected_versions();
-        let Some(&last) = wanted.last() else {
+        let selected = self.selected_versions();
+        let Some(&last) = selected.last() else {
             return self.keep_seen_receipt().await;
         };
         if self.visit.queued.is_compared {
-            self.drop_lost_receipts(&wanted).await?;
+            self.drop_lost_receipts(&selected).await?;
         }
         let mut there = self.observe_current().await?;
-        self.adopt(&wanted, &there).await?;
-        let (skipped, unsent) = wanted.split_at(self.first_unsent(&wanted));
+        self.adopt(&selected, &there).await?;
+        let (skipped, unsent) = selected.split_at(self.first_unsent(&selected));
         if unsent.is_empty() {
-            self.confirm(last, std::mem::take(&mut there)).await?;
+            self.ensure_current(last, std::mem::take(&mut there))
+                .await?;
         }
         for (index, version) in unsent.iter().enumerate() {
             if index > 0 {
@@ -43,7 +44,7 @@ impl<'a> Reconciler<'a> {
             }
         }
         self.skip_missing(skipped).await?;
-        self.update_all(&wanted).await
+        self.update_tags_and_locks(&selected).await
     }
 
     /// Handles a key whose versions were all deleted, or are no longer selected by a rule. The
@@ -61,8 +62,8 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    fn first_unsent(&self, wanted: &[&Version]) -> usize {
-        wanted
+    fn first_unsent(&self, selected: &[&Version]) -> usize {
+        selected
             .iter()
             .rposition(|it| self.receipt_for(it).is_some())
             .map_or(0, |index| index + 1)
@@ -70,9 +71,9 @@ impl<'a> Reconciler<'a> {
 
     /// Checks each version whose receipt has a version id against the destination, and removes the
     /// receipts of the versions that are missing there.
-    async fn drop_lost_receipts(&mut self, wanted: &[&'a Version]) -> Result<()> {
+    async fn drop_lost_receipts(&mut self, selected: &[&'a Version]) -> Result<()> {
         let (mut lost, mut has_object) = (Vec::new(), false);
-        for &version in wanted {
+        for &version in selected {
             if !version.is_delete_marker
                 && self.receipt_for(version).is_some_and(|it| it.id.is_some())
             {
@@ -87,31 +88,31 @@ impl<'a> Reconciler<'a> {
         let forgotten = if has_object || lost.is_empty() {
             &lost[..]
         } else {
-            wanted
+            selected
         };
         self.save(forgotten.iter().map(|it| (it.uid, None)).collect())
             .await
     }
 
     /// Gives receipts to the versions that the destination already has.
-    async fn adopt(&mut self, wanted: &[&'a Version], there: &HeadResult) -> Result<()> {
-        let next = wanted.get(self.first_unsent(wanted)).copied();
+    async fn adopt(&mut self, selected: &[&'a Version], there: &HeadResult) -> Result<()> {
+        let next = selected.get(self.first_unsent(selected)).copied();
         self.adopt_in_flight(next, there).await?;
         let has_unknown_versions = match &there.object {
             Some(object) => object.receipt.id.is_some() && !self.may_replace(object),
             None if there.is_marker => {
-                self.first_unsent(wanted) == 0 || self.receipts.contains_key(&Receipt::SEEN)
+                self.first_unsent(selected) == 0 || self.receipts.contains_key(&Receipt::SEEN)
             }
             None => next.is_some_and(Version::is_imported),
         };
         if has_unknown_versions && next.is_some() {
-            self.adopt_listed(&wanted[self.first_unsent(wanted)..])
+            self.adopt_listed(&selected[self.first_unsent(selected)..])
                 .await?;
         }
         let Some(object) = there.object.as_ref().filter(|it| !self.may_replace(it)) else {
             return Ok(());
         };
-        for &version in wanted[self.first_unsent(wanted)..].iter().rev() {
+        for &version in selected[self.first_unsent(selected)..].iter().rev() {
             if self.visit.is_same(version, object).await? {
                 return self.adopt_current(version, object, None).await;
             }
@@ -121,7 +122,7 @@ impl<'a> Reconciler<'a> {
                 return Ok(());
             }
         }
-        match wanted.get(self.first_unsent(wanted)) {
+        match selected.get(self.first_unsent(selected)) {
             Some(next) => self.adopt_predecessor(next, object).await,
             None => Ok(()),
         }
@@ -137,7 +138,7 @@ impl<'a> Reconciler<'a> {
             && self.receipt_for(previous).is_none()
             && self.visit.is_same(previous, there).await?
         {
-            let seen = Visit::with_state_of(previous, there.adopted(None));
+            let seen = Visit::with_tags_and_lock_of(previous, there.adopted(None));
             self.save(vec![(Receipt::SEEN, Some(seen))]).await?;
         }
         Ok(())
@@ -172,7 +173,7 @@ impl<'a> Reconciler<'a> {
     /// than the local version.
     async fn adopt_listed(&mut self, unsent: &[&'a Version]) -> Result<()> {
         let mut listed = self.visit.listed(true).await?;
-        let claimed: HashSet<_> = self
+        let ids_with_receipt: HashSet<_> = self
             .receipts
             .values()
             .filter_map(|it| it.id.clone())
@@ -180,7 +181,7 @@ impl<'a> Reconciler<'a> {
         listed.truncate(
             listed
                 .iter()
-                .take_while(|it| !claimed.contains(&it.version_id))
+                .take_while(|it| !ids_with_receipt.contains(&it.version_id))
                 .count(),
         );
         let mut changes = Vec::new();
@@ -251,12 +252,12 @@ impl<'a> Reconciler<'a> {
                 continue;
             }
             if keeps_versions {
-                self.leave_out(
+                self.report_left_out(
                     version,
                     "the destination lacks it, and sending it would hide a newer version",
                 );
             }
-            let replaced = Visit::with_state_of(version, Receipt::default());
+            let replaced = Visit::with_tags_and_lock_of(version, Receipt::default());
             changes.push((
                 version.uid,
                 Some(if keeps_versions {

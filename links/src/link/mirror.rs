@@ -83,14 +83,14 @@ impl<'a> Reconciler<'a> {
             current.filter(|it| self.receipt_for(it).is_some()),
             self.find_conflict(current, &there, is_untouched),
         ) {
-            (Some(sent), _) => self.confirm(sent, there).await?,
+            (Some(sent), _) => self.ensure_current(sent, there).await?,
             (None, Some(conflict_cause)) => {
                 self.resolve_conflict(conflict_cause, current, &there)
                     .await?;
             }
             (None, None) => drop(self.send_next(current, &there).await?),
         }
-        self.update_all(current.as_slice()).await
+        self.update_tags_and_locks(current.as_slice()).await
     }
 
     /// Returns the conflict, if any, that forbids sending a current version which has not been sent
@@ -105,11 +105,11 @@ impl<'a> Reconciler<'a> {
     ) -> Option<ConflictCause> {
         if there.object.is_none() {
             current.filter(|it| it.is_imported() && !it.is_delete_marker)?;
-            let was_there = self
+            let existed_at_source = self
                 .receipts
                 .get(&Receipt::SEEN)
                 .is_some_and(|it| !it.etag.is_empty());
-            return (is_untouched || was_there).then_some(ConflictCause::DeletedThere);
+            return (is_untouched || existed_at_source).then_some(ConflictCause::DeletedThere);
         }
         let is_restored = match current {
             Some(current) => self
@@ -165,7 +165,7 @@ impl<'a> Reconciler<'a> {
     /// object. The object must also date from before the *switch*, the moment at which the operator
     /// declared that clients had stopped writing to the source.
     async fn is_superseded(&self, there: &RemoteObject) -> Result<bool> {
-        let is_about_source =
+        let is_special_receipt =
             |uid: &Uuid| [Receipt::SEEN, Receipt::READ, Receipt::IN_FLIGHT].contains(uid);
         // Once the mirror has sent a version, an unknown object at the source must have been
         // written on top of that version. It is then a conflict, whatever its date.
@@ -174,7 +174,7 @@ impl<'a> Reconciler<'a> {
                 .versions
                 .iter()
                 .any(|it| it.uid == *uid && it.is_imported());
-            !is_about_source(uid) && !is_copy
+            !is_special_receipt(uid) && !is_copy
         });
         let is_written = self.versions.last().is_none_or(|it| !it.is_imported());
         let (Some(changed_ms), true) = (self.visit.queued.changed_ms, is_written && !has_sent)
@@ -232,11 +232,11 @@ impl OpenRoute {
     async fn import_began_ms(&self) -> Result<Option<u64>> {
         let read = self
             .import_began_ms
-            .get_or_try_init(|| self.read_shown_until_ms());
+            .get_or_try_init(|| self.read_import_began_ms());
         read.await.copied()
     }
 
-    async fn read_shown_until_ms(&self) -> Result<Option<u64>> {
+    async fn read_import_began_ms(&self) -> Result<Option<u64>> {
         let mut import = self.import().await?;
         // A finished import no longer stores the link (the address and key) of its source. The
         // mirror has the same link.

@@ -38,7 +38,7 @@ pub(super) struct HeadResult {
 impl RemoteObject {
     /// Returns whether the receipt describes the same write as this object, even if the tags or the
     /// lock have changed since.
-    pub(super) fn has_receipt(&self, other: &Receipt) -> bool {
+    pub(super) fn matches_receipt(&self, other: &Receipt) -> bool {
         let own = &self.receipt;
         let is_rewritten = other.modified_seconds.is_some()
             && own.modified_seconds > other.modified_seconds
@@ -281,7 +281,7 @@ impl Visit<'_> {
             return Ok(());
         }
         let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));
-        let below = ListRequest {
+        let folder_listing = ListRequest {
             bucket: &self.to.route.plan.destination.bucket,
             // During an import, old versions and delete markers below the prefix count too, because
             // the import must still be able to list them.
@@ -290,7 +290,11 @@ impl Visit<'_> {
             delimiter: None,
             limit: 2,
         };
-        let page = self.to.client.list(below, &Marker::default()).await?;
+        let page = self
+            .to
+            .client
+            .list(folder_listing, &Marker::default())
+            .await?;
         if page.keys.keys().any(|key| key.starts_with(prefix)) {
             return Err(TransferError::Refused(
                 "it would hide the other store's folder of the same name: rename the object here"

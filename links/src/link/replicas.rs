@@ -22,25 +22,25 @@ const HEAD_FIRST_MIN_BYTES: u64 = 1 << 20;
 
 impl<'a> Reconciler<'a> {
     pub(super) async fn send_replicas(&mut self) -> Result<()> {
-        let (wanted, is_compared) = (self.selected_versions(), self.visit.queued.is_compared);
+        let (selected, is_compared) = (self.selected_versions(), self.visit.queued.is_compared);
         let is_new_write = self
             .versions
             .last()
             .is_some_and(|it| self.receipt_for(it).is_none());
         if is_compared {
-            self.drop_lost_replica_receipts(&wanted).await?;
+            self.drop_lost_replica_receipts(&selected).await?;
         }
-        for &version in &wanted {
+        for &version in &selected {
             if self.receipt_for(version).is_none() {
                 let sent = self.send_replica(version).boxed().await;
                 self.leave_out_if_refused(version, sent)?;
             }
         }
-        self.update_all(&wanted).await?;
+        self.update_tags_and_locks(&selected).await?;
         if !self.receipts_of_deleted().is_empty() && self.visit.observe(None).await?.is_marker {
             self.remove_own_markers().await?;
         }
-        match wanted
+        match selected
             .last()
             .filter(|it| self.is_newest(it) && self.receipt_for(it).is_some())
         {
@@ -53,23 +53,25 @@ impl<'a> Reconciler<'a> {
 
     /// Removes the receipts of the versions that the destination no longer has, so that they are
     /// sent again.
-    async fn drop_lost_replica_receipts(&mut self, wanted: &[&Version]) -> Result<()> {
+    async fn drop_lost_replica_receipts(&mut self, selected: &[&Version]) -> Result<()> {
         let mut lost = Vec::new();
-        let mut is_older_there = false;
-        for &version in wanted {
+        let mut exists_at_destination = false;
+        for &version in selected {
             if self.receipt_for(version).is_none() {
                 continue;
             }
-            is_older_there = match version.is_delete_marker {
+            exists_at_destination = match version.is_delete_marker {
                 // Remove the receipt of a delete marker, so that it is sent again. The exception is
                 // the current marker above a version that the destination has: a client there may
                 // have removed that marker to get its object back.
                 true => {
-                    is_older_there && self.is_newest(version) && !self.visit.queued.sends_replicas
+                    exists_at_destination
+                        && self.is_newest(version)
+                        && !self.visit.queued.sends_replicas
                 }
                 false => self.compare(version).await?,
             };
-            if !is_older_there {
+            if !exists_at_destination {
                 lost.push((version.uid, None));
             }
         }
@@ -141,11 +143,11 @@ impl<'a> Reconciler<'a> {
         if self.visit.has_lost_data(version, &there) {
             return Err(TransferError::Refused("the destination has lost its data: delete that version there, so that it can be sent again".to_owned()));
         }
-        let announced = self
+        let in_flight = self
             .receipts
             .get(&Receipt::IN_FLIGHT)
             .filter(|it| it.etag == version.etag);
-        let receipt = there.adopted(announced).unconfirmed();
+        let receipt = there.adopted(in_flight).unconfirmed();
         self.save(vec![(version.uid, Some(receipt))])
             .await
             .map(|()| true)
@@ -159,7 +161,7 @@ impl<'a> Reconciler<'a> {
             Some(object)
                 if self
                     .receipt_for(version)
-                    .is_some_and(|it| object.has_receipt(it))
+                    .is_some_and(|it| object.matches_receipt(it))
                     || has_tags_and_lock_of(version, object)
                         && self.visit.is_same(version, object).await? =>
             {
@@ -169,7 +171,7 @@ impl<'a> Reconciler<'a> {
                 if self
                     .receipts_of_deleted()
                     .iter()
-                    .any(|it| object.has_receipt(&it.1)) =>
+                    .any(|it| object.matches_receipt(&it.1)) =>
             {
                 ConflictCause::VersionDeletedHere
             }
@@ -191,7 +193,7 @@ impl<'a> Reconciler<'a> {
 /// may differ.
 fn has_tags_and_lock_of(version: &Version, there: &RemoteObject) -> bool {
     let (ours, theirs) = (
-        &Visit::with_state_of(version, Receipt::default()),
+        &Visit::with_tags_and_lock_of(version, Receipt::default()),
         &there.receipt,
     );
     let is_held = |it: &Receipt| it.lock.legal_hold == Some(true);

@@ -54,18 +54,29 @@ impl Report {
 
     /// Returns the side that the operator chose for these states, or `Both` if no choice applies to
     /// them.
-    pub(super) fn choice(&self, there: &str, here: &str) -> Choice {
-        let [there, here] = digests(there, here);
+    pub(super) fn choice(&self, destination_state: &str, local_state: &str) -> Choice {
+        let [destination_state, local_state] = digests(destination_state, local_state);
         match self.record.as_ref().and_then(|it| it.choice) {
-            Some(Choice::Here) if self.recorded_digests.contains(&there) => Choice::Here,
-            Some(Choice::There) if self.recorded_digests.contains(&here) => Choice::There,
+            Some(Choice::Here) if self.recorded_digests.contains(&destination_state) => {
+                Choice::Here
+            }
+            Some(Choice::There) if self.recorded_digests.contains(&local_state) => Choice::There,
             _ => Choice::Both,
         }
     }
 
-    pub(super) fn add(&mut self, kind: DifferenceKind, reason: String, there: &str, here: &str) {
-        self.findings
-            .insert((kind, reason, digests(there, here).join(":")));
+    pub(super) fn add(
+        &mut self,
+        kind: DifferenceKind,
+        reason: String,
+        destination_state: &str,
+        local_state: &str,
+    ) {
+        self.findings.insert((
+            kind,
+            reason,
+            digests(destination_state, local_state).join(":"),
+        ));
     }
 
     /// Adds a version that could not be sent. Once the operator accepts that, lifecycle rules may
@@ -75,8 +86,13 @@ impl Report {
         // Older releases used the text "left out", and did not let such a version expire. The new
         // text changes the fingerprint, so that an acceptance under an older release does not
         // count.
-        let there = "left out, may expire";
-        self.add(DifferenceKind::LeftOut, reason, there, &uid.to_string());
+        let destination_state = "left out, may expire";
+        self.add(
+            DifferenceKind::LeftOut,
+            reason,
+            destination_state,
+            &uid.to_string(),
+        );
     }
 
     pub(super) const fn expiring(&self) -> &BTreeSet<Uuid> {

@@ -288,7 +288,7 @@ impl OpenRoute {
         // the next run might not see it yet and repeat it.
         self.stopping.cancel();
         let ended = async { while visits.join_next().await.is_some() {} };
-        let _the_rest_is_aborted = tokio::time::timeout(LONGEST_UPLOAD_STALL, ended).await;
+        let _remaining_visits_are_aborted = tokio::time::timeout(LONGEST_UPLOAD_STALL, ended).await;
         result
     }
 

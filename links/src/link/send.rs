@@ -48,7 +48,7 @@ impl Visit<'_> {
         }
     }
 
-    pub(super) fn with_state_of(version: &Version, receipt: Receipt) -> Receipt {
+    pub(super) fn with_tags_and_lock_of(version: &Version, receipt: Receipt) -> Receipt {
         Receipt {
             tags: version.attributes.tags.clone(),
             lock: known_lock(version),
@@ -138,7 +138,7 @@ impl Visit<'_> {
                 let request = self
                     .create_request(Method::PUT, Some(version))
                     .headers(headers);
-                return Ok(Self::with_state_of(
+                return Ok(Self::with_tags_and_lock_of(
                     version,
                     self.send_bytes(request, version, 0..version.size).await?,
                 ));
@@ -164,13 +164,13 @@ impl Visit<'_> {
             .ok_or_else(|| Error::Invalid("the response has no UploadId".to_owned()))?;
         let completed = self.put_parts(version, &upload, parts).await;
         if completed.is_err() {
-            let _left_to_its_expiry = self
+            let _abort_is_best_effort = self
                 .request(Method::DELETE, None)
                 .query("uploadId", &upload)
                 .send()
                 .await;
         }
-        Ok(Self::with_state_of(version, completed?))
+        Ok(Self::with_tags_and_lock_of(version, completed?))
     }
 
     async fn put_parts(
@@ -347,10 +347,10 @@ impl Visit<'_> {
 pub(super) const LOSES_KMS_KEY: &str = "it has SSE-KMS, and at the destination it could be read without kms:Decrypt. Give that \
     bucket a default KMS key which the link's key may see, or accept SSE-S3 by enabling SseKmsEncryptedObjects in the rule";
 
-/// Returns the encryption headers for the KMS key of `own`, or for SSE-S3 if there is no KMS key.
-pub(super) fn encrypted_like(own: Option<&Encryption>) -> Vec<(String, String)> {
+/// Returns the encryption headers for the KMS key of `encryption`, or for SSE-S3 if there is no KMS key.
+pub(super) fn encrypted_like(encryption: Option<&Encryption>) -> Vec<(String, String)> {
     let method = |name: &str| (header::ENCRYPTION.to_string(), name.to_owned());
-    let Some(Encryption::Kms(kms)) = own else {
+    let Some(Encryption::Kms(kms)) = encryption else {
         return vec![method("AES256")];
     };
     let mut headers = vec![

@@ -30,7 +30,7 @@ use serde_json::json;
 
 use super::observe::RemoteObject;
 use super::send::send_document;
-use super::visit::{Reconciler, Visit, of_version};
+use super::visit::{Reconciler, Visit, prefix_with_version_id};
 use crate::remote::Result;
 
 const NO_TAGS: &str = "it was sent without its tags, which the other store does not support";
@@ -46,49 +46,49 @@ impl Reconciler<'_> {
     /// Returns whether the destination still has the version. If its tags or lock have changed
     /// there, marks the receipt as uncertain, so that the next update examines them.
     pub(super) async fn compare(&mut self, version: &Version) -> Result<bool> {
-        let Some((sent, there)) = self.find_sent(version).await? else {
+        let Some((sent, remote)) = self.find_sent(version).await? else {
             return Ok(false);
         };
-        if (&sent.tags, sent.destination_lock()) != (&there.receipt.tags, there.receipt.lock) {
-            self.save_update(version, &there, sent.unconfirmed())
+        if (&sent.tags, sent.destination_lock()) != (&remote.receipt.tags, remote.receipt.lock) {
+            self.save_receipt(version, &remote, sent.unconfirmed())
                 .await?;
         }
-        Ok(!self.visit.has_lost_data(version, &there))
+        Ok(!self.visit.has_lost_data(version, &remote))
     }
 
     async fn find_sent(&self, version: &Version) -> Result<Option<(Receipt, RemoteObject)>> {
         let Some(sent) = self.receipt_for(version) else {
             return Ok(None);
         };
-        let found = self.visit.observe(sent.id.as_deref()).await?.object;
-        Ok(found
-            .filter(|it| it.has_receipt(sent) && it.size == version.size)
+        let remote = self.visit.observe(sent.id.as_deref()).await?.object;
+        Ok(remote
+            .filter(|it| it.matches_receipt(sent) && it.size == version.size)
             .map(|it| (sent.clone(), it)))
     }
 
-    /// Updates the tags and lock of each version in `wanted` whose receipt is outdated. `wanted`
+    /// Updates the tags and lock of each version in `selected` whose receipt is outdated. `selected`
     /// has the versions that the replication rules select, the oldest first.
-    pub(super) async fn update_all(&mut self, wanted: &[&Version]) -> Result<()> {
-        let mut is_replaced = false;
-        for &version in wanted.iter().rev() {
+    pub(super) async fn update_tags_and_locks(&mut self, selected: &[&Version]) -> Result<()> {
+        let mut has_newer_version = false;
+        for &version in selected.iter().rev() {
             let Some(sent) = self.receipt_for(version).cloned() else {
                 continue;
             };
             // Without version ids, only the newest version can be addressed at the destination. So
             // the receipt of an older version is only marked as up to date.
-            if is_replaced && sent.id.is_none() {
+            if has_newer_version && sent.id.is_none() {
                 self.save(vec![(
                     version.uid,
-                    Some(Visit::with_state_of(version, sent)),
+                    Some(Visit::with_tags_and_lock_of(version, sent)),
                 )])
                 .await?;
             } else if self.omits_tags(version) && VersionLock::Known(sent.lock) == version.lock {
-                self.leave_out(version, NO_TAGS);
+                self.report_left_out(version, NO_TAGS);
             } else if !version.is_delete_marker && !sent.is_up_to_date(version) {
                 let updated = Box::pin(self.update(version)).await;
                 self.leave_out_if_refused(version, updated)?;
             }
-            is_replaced = true;
+            has_newer_version = true;
         }
         Ok(())
     }
@@ -98,28 +98,31 @@ impl Reconciler<'_> {
     }
 
     async fn update(&mut self, version: &Version) -> Result<()> {
-        let Some((mut sent, mut there)) = self.find_sent(version).await? else {
+        let Some((mut sent, mut remote)) = self.find_sent(version).await? else {
             if !self.report.has_conflict() {
-                self.leave_out(version, "its tags or lock can't be updated, because the other store no longer has it: run `holdfast admin link compare BUCKET`");
+                self.report_left_out(version, "its tags or lock can't be updated, because the other store no longer has it: run `holdfast admin link compare BUCKET`");
             }
             return Ok(());
         };
         if !(sent.tags.is_empty() && version.attributes.tags.is_empty()) {
-            self.visit.complete_tags(&mut there.receipt).await?;
+            self.visit.complete_tags(&mut remote.receipt).await?;
         }
-        if self.may_be_outdated(version, &there).await? {
+        if self.may_be_outdated(version, &remote).await? {
             (sent.is_uncertain, sent.attempted) = (true, None);
         }
-        let (mut ours, theirs) = (Visit::with_state_of(version, sent.clone()), &there.receipt);
-        let (mut pushed, mut disputed) = (Vec::new(), Vec::new());
+        let (mut ours, theirs) = (
+            Visit::with_tags_and_lock_of(version, sent.clone()),
+            &remote.receipt,
+        );
+        let (mut fields_to_send, mut conflicting_fields) = (Vec::new(), Vec::new());
         for field in [Field::Tags, Field::LegalHold, Field::Retention] {
-            let choice = match &there.description.unknown_lock {
+            let choice = match &remote.description.unknown_lock {
                 Some(lock) if field == Field::Retention => self.report_unknown_lock(version, lock),
                 _ => self.decide(field, version, &sent, theirs),
             };
             match choice {
                 None => {}
-                Some(Choice::Here) => pushed.push(field),
+                Some(Choice::Here) => fields_to_send.push(field),
                 Some(Choice::There) => {
                     let request = self
                         .visit
@@ -128,22 +131,22 @@ impl Reconciler<'_> {
                     field.send(request, theirs).await?;
                     field.copy(theirs, &mut ours);
                 }
-                Some(Choice::Both) => disputed.push(field),
+                Some(Choice::Both) => conflicting_fields.push(field),
             }
         }
-        if !pushed.is_empty() {
+        if !fields_to_send.is_empty() {
             // Record the old and the new values, because if the response is lost, the destination
             // may have either.
             let (mut before, mut after) = (sent.clone(), sent.clone());
-            for field in &pushed {
+            for field in &fields_to_send {
                 field.copy(theirs, &mut before);
                 field.copy(&ours, &mut after);
             }
             before.attempted = (!sent.is_unknown()).then_some((after.tags, after.lock));
             before.is_uncertain = true;
-            self.save_update(version, &there, before).await?;
+            self.save_receipt(version, &remote, before).await?;
         }
-        for &field in &pushed {
+        for &field in &fields_to_send {
             match field
                 .send(self.visit.request(Method::PUT, sent.id.as_deref()), &ours)
                 .await
@@ -152,34 +155,33 @@ impl Reconciler<'_> {
                     if field == Field::Tags
                         && self.visit.to.remote.limitations.learn_from_tagging(&error) =>
                 {
-                    self.leave_out(version, NO_TAGS);
+                    self.report_left_out(version, NO_TAGS);
                     ours.tags.clear();
                 }
                 result => result?,
             }
         }
-        ours.kept_retention = theirs
-            .lock
-            .retention
-            .filter(|it| !pushed.contains(&Field::Retention) && Some(*it) != ours.lock.retention);
-        for field in &disputed {
+        ours.kept_retention = theirs.lock.retention.filter(|it| {
+            !fields_to_send.contains(&Field::Retention) && Some(*it) != ours.lock.retention
+        });
+        for field in &conflicting_fields {
             field.copy(&sent, &mut ours);
         }
-        if !disputed.is_empty() {
+        if !conflicting_fields.is_empty() {
             ours.is_uncertain = sent.is_unknown();
             ours = ours.unconfirmed();
         }
-        self.save_update(version, &there, ours).await
+        self.save_receipt(version, &remote, ours).await
     }
 
     /// Returns whether the tags and lock here may be older than the destination's, even if the
     /// destination matches the receipt. That is so if the version's origin has not sent its change
     /// yet, or if this store's metadata was restored from a backup.
-    async fn may_be_outdated(&self, version: &Version, there: &RemoteObject) -> Result<bool> {
-        let is_unsent_there = version.replica_origin().is_some()
-            && matches!(&*there.replication_status, "PENDING" | "FAILED");
+    async fn may_be_outdated(&self, version: &Version, remote: &RemoteObject) -> Result<bool> {
+        let origin_has_unsent_change = version.replica_origin().is_some()
+            && matches!(&*remote.replication_status, "PENDING" | "FAILED");
         let is_other_store = self.visit.to.route.plan.destination.link.is_some();
-        Ok(is_unsent_there
+        Ok(origin_has_unsent_change
             || is_other_store && self.visit.metadata().reconcile_pending().await?.is_some())
     }
 
@@ -194,45 +196,55 @@ impl Reconciler<'_> {
         theirs: &Receipt,
     ) -> Option<Choice> {
         let now_ms = self.visit.metadata().now_ms();
-        let state = |receipt: &Receipt| format!("{} {}", version.uid, field.state(receipt, now_ms));
-        let ours = Visit::with_state_of(version, Receipt::default());
-        let (here, there, unset) = (state(&ours), state(theirs), state(&Receipt::default()));
+        let value_of =
+            |receipt: &Receipt| format!("{} {}", version.uid, field.state(receipt, now_ms));
+        let ours = Visit::with_tags_and_lock_of(version, Receipt::default());
+        let (local_value, destination_value, unset_value) = (
+            value_of(&ours),
+            value_of(theirs),
+            value_of(&Receipt::default()),
+        );
         let attempted = sent.attempted.clone().map(|(tags, lock)| {
-            state(&Receipt {
+            value_of(&Receipt {
                 tags,
                 lock,
                 ..Receipt::default()
             })
         });
-        let is_own = there == state(sent) || Some(&there) == attempted.as_ref();
-        let is_free = match field {
-            Field::Tags => there == unset && self.visit.queued.sends_replicas,
+        let was_written_by_this_store =
+            destination_value == value_of(sent) || Some(&destination_value) == attempted.as_ref();
+        let is_unset_by_clients = match field {
+            Field::Tags => destination_value == unset_value && self.visit.queued.sends_replicas,
             // A client can turn a hold off but can't remove it, so an absent hold was never set.
             Field::LegalHold => theirs.lock.legal_hold.is_none(),
             // The destination may have applied its default retention.
-            Field::Retention => state(sent) == unset && !self.visit.to.route.plan.is_mirror(),
+            Field::Retention => {
+                value_of(sent) == unset_value && !self.visit.to.route.plan.is_mirror()
+            }
         };
         let would_weaken = field == Field::Retention
-            && !is_stronger(
+            && !is_at_least_as_strong(
                 active_retention(&ours, now_ms),
                 active_retention(theirs, now_ms),
             );
-        if here == there || would_weaken && (is_own || is_free) {
+        if local_value == destination_value
+            || would_weaken && (was_written_by_this_store || is_unset_by_clients)
+        {
             return None;
         }
-        if (is_own || is_free) && !sent.is_unknown() {
+        if (was_written_by_this_store || is_unset_by_clients) && !sent.is_unknown() {
             return Some(Choice::Here);
         }
-        match self.report.choice(&there, &here) {
+        match self.report.choice(&destination_value, &local_value) {
             Choice::Here if !would_weaken => Some(Choice::Here),
             Choice::There if would_weaken || field != Field::Retention => Some(Choice::There),
             _ => {
                 let reason = field.describe(self.visit.to.other_side());
                 self.report.add(
                     DifferenceKind::Conflict,
-                    of_version(version, &reason),
-                    &there,
-                    &here,
+                    prefix_with_version_id(version, &reason),
+                    &destination_value,
+                    &local_value,
                 );
                 Some(Choice::Both)
             }
@@ -242,7 +254,7 @@ impl Reconciler<'_> {
     /// Reports a lock at the destination that Holdfast does not understand. A new retention could
     /// end that lock, so none is sent.
     fn report_unknown_lock(&mut self, version: &Version, lock: &str) -> Option<Choice> {
-        let ours = Visit::with_state_of(version, Receipt::default());
+        let ours = Visit::with_tags_and_lock_of(version, Receipt::default());
         // The destination may have applied its default retention.
         if ours.lock.retention.is_none() && !self.visit.to.route.plan.is_mirror() {
             return None;
@@ -252,24 +264,28 @@ impl Reconciler<'_> {
              accept the conflict with --keep both",
             self.visit.to.other_side()
         );
-        let here = format!("{} {}", version.uid, json!(ours.lock.retention));
+        let local_value = format!("{} {}", version.uid, json!(ours.lock.retention));
         let kind = DifferenceKind::Conflict;
-        self.report
-            .add(kind, of_version(version, &reason), lock, &here);
+        self.report.add(
+            kind,
+            prefix_with_version_id(version, &reason),
+            lock,
+            &local_value,
+        );
         Some(Choice::Both)
     }
 
-    async fn save_update(
+    async fn save_receipt(
         &mut self,
         version: &Version,
-        there: &RemoteObject,
+        remote: &RemoteObject,
         receipt: Receipt,
     ) -> Result<()> {
         let mut changes = vec![(version.uid, Some(receipt.clone()))];
         if self
             .receipts
             .get(&Receipt::SEEN)
-            .is_some_and(|it| there.has_receipt(it))
+            .is_some_and(|it| remote.matches_receipt(it))
         {
             changes.push((Receipt::SEEN, Some(receipt)));
         }
@@ -280,11 +296,11 @@ impl Reconciler<'_> {
 impl Field {
     /// Returns the field's value in a normalized form, for comparisons. An absent legal hold equals
     /// one that is off, and an expired retention equals none.
-    fn state(self, of: &Receipt, now_ms: u64) -> serde_json::Value {
+    fn state(self, receipt: &Receipt, now_ms: u64) -> serde_json::Value {
         match self {
-            Self::Tags => json!(of.tags),
-            Self::LegalHold => json!(of.lock.legal_hold == Some(true)),
-            Self::Retention => json!(active_retention(of, now_ms)),
+            Self::Tags => json!(receipt.tags),
+            Self::LegalHold => json!(receipt.lock.legal_hold == Some(true)),
+            Self::Retention => json!(active_retention(receipt, now_ms)),
         }
     }
 
@@ -354,7 +370,7 @@ fn active_retention(receipt: &Receipt, now_ms: u64) -> Option<Retention> {
     })
 }
 
-fn is_stronger(new: Option<Retention>, old: Option<Retention>) -> bool {
+fn is_at_least_as_strong(new: Option<Retention>, old: Option<Retention>) -> bool {
     new.is_some_and(|new| {
         old.is_none_or(|old| {
             new.until_ms >= old.until_ms

@@ -108,8 +108,8 @@ impl<'a> Visit<'a> {
 impl<'a> Reconciler<'a> {
     pub(super) fn rule_for(&self, version: &'a Version) -> Option<&'a LinkRule> {
         let to = self.visit.to;
-        let was_sent_on = to.origin.is_none() && self.receipts.contains_key(&version.uid);
-        if version.replica_origin().is_none() || !(self.report.sends_replicas || was_sent_on) {
+        let was_forwarded = to.origin.is_none() && self.receipts.contains_key(&version.uid);
+        if version.replica_origin().is_none() || !(self.report.sends_replicas || was_forwarded) {
             return version.link_rule(&to.route.plan);
         }
         let rule = version.matching_rules(&to.route.plan).next();
@@ -225,7 +225,7 @@ impl<'a> Reconciler<'a> {
         };
         self.save(vec![(
             Receipt::IN_FLIGHT,
-            Some(Visit::with_state_of(version, receipt)),
+            Some(Visit::with_tags_and_lock_of(version, receipt)),
         )])
         .await
     }
@@ -238,16 +238,17 @@ impl<'a> Reconciler<'a> {
     ) -> Result<()> {
         match result {
             Err(error) if error.is_permanent() => {
-                self.leave_out(version, &error.to_string());
+                self.report_left_out(version, &error.to_string());
                 Ok(())
             }
-            other => other
-                .map_err(|error| TransferError::Refused(of_version(version, &error.to_string()))),
+            other => other.map_err(|error| {
+                TransferError::Refused(prefix_with_version_id(version, &error.to_string()))
+            }),
         }
     }
 
-    pub(super) fn leave_out(&mut self, version: &Version, reason: &str) {
-        let reason = of_version(version, reason);
+    pub(super) fn report_left_out(&mut self, version: &Version, reason: &str) {
+        let reason = prefix_with_version_id(version, reason);
         // Lifecycle rules don't wait for a mirror, so its versions need no receipt to expire. For a
         // mirror, a receipt with `is_skipped` instead marks a version that was restored after the
         // loss of a region.
@@ -261,7 +262,7 @@ impl<'a> Reconciler<'a> {
     }
 }
 
-pub(super) fn of_version(version: &Version, reason: &str) -> String {
+pub(super) fn prefix_with_version_id(version: &Version, reason: &str) -> String {
     match version.version_id.is_null() {
         true => reason.to_owned(),
         false => format!("version {}: {reason}", version.version_id.0),

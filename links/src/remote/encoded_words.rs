@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_of_a_text_decodes_to_it() {
+    fn all_encodings_decode_to_the_same_text() {
         let text = "Müller  & 5%41";
         for value in [
             text,
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_word_stays() {
+    fn invalid_words_are_left_unchanged() {
         for value in ["=?=", "=?UTF-8?B?!?=", "=?UTF-8?Q?=FF?=", "=?KOI8-R?Q?a?="] {
             assert_eq!(decode(value), value);
         }

@@ -96,9 +96,10 @@ impl TransferLimiter {
     async fn admit(self: &Arc<Self>, len: u64, buffered_len: u64) -> Transfer {
         let mut generation = 0;
         if len >= MIN_LARGE_BYTES {
-            let _first = self.queue.lock().await;
+            let _queue_guard = self.queue.lock().await;
             while !self.state.lock().try_start() {
-                let _either = timeout(Duration::from_secs(1), self.has_capacity.notified()).await;
+                let _notified_or_timed_out =
+                    timeout(Duration::from_secs(1), self.has_capacity.notified()).await;
             }
             generation = self.state.lock().generation;
         }
@@ -246,20 +247,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn concurrency_follows_the_line() {
-        for (limiter, connection, expected) in [
+    async fn concurrency_adapts_to_the_network_throughput() {
+        for (line_rate, connection, expected) in [
             (125_000, u64::MAX, 2..=8),
             (1_250_000, u64::MAX, 3..=8),
             (125_000_000, 12_500_000, 16..=16),
             (125_000_000, 150_000, 12..=16),
         ] {
-            let peak = peak(limiter, connection).await;
-            assert!(expected.contains(&peak), "{limiter}, {connection}: {peak}");
+            let peak = peak(line_rate, connection).await;
+            assert!(
+                expected.contains(&peak),
+                "{line_rate}, {connection}: {peak}"
+            );
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_and_repeated_failures_are_reported_until_a_transfer_arrives() {
+    async fn stalls_and_repeated_failures_are_reported_until_a_transfer_succeeds() {
         let limiter = TransferLimiter::new();
         let transfer = limiter.admit_download(LEN).await;
         sleep(REPORT_STALL_AFTER).await;

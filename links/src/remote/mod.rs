@@ -208,7 +208,7 @@ impl Remote {
                     .then(|| Ok(bytes.split_to(bytes.len().min(THROTTLED_PIECE_LEN))))
             }))
         });
-        let pay = move |piece: Bytes| {
+        let wait_for_bandwidth = move |piece: Bytes| {
             let pause = bandwidth.lock().reserve(piece.len() as u64, Instant::now());
             async move {
                 if !pause.is_zero() {
@@ -217,7 +217,7 @@ impl Remote {
                 Ok(piece)
             }
         };
-        pieces.try_flatten().and_then(pay).boxed()
+        pieces.try_flatten().and_then(wait_for_bandwidth).boxed()
     }
 }
 

@@ -97,7 +97,7 @@ impl MinioVolume {
                 limit,
             })
         });
-        let page = page.await?.map_err(failure)?;
+        let page = page.await?.map_err(to_client_error)?;
         let keys = page.keys.into_iter();
         Ok(Page {
             keys: keys
@@ -114,7 +114,7 @@ impl MinioVolume {
         let found = self
             .run_blocking(move |it| it.summaries(&bucket, &key))
             .await?;
-        Ok(found.map_err(failure)?)
+        Ok(found.map_err(to_client_error)?)
     }
 }
 
@@ -154,10 +154,10 @@ impl Transport for MinioVolume {
 
 type Reply = std::result::Result<(HeaderMap, Body), Error>;
 
-fn refusal(status: StatusCode, code: &'static str, message: impl Into<String>) -> Error {
+fn status_error(status: StatusCode, code: &'static str, message: impl Into<String>) -> Error {
     let mut headers = HeaderMap::new();
-    add(&mut headers, "x-amz-request-id", "0");
-    add(&mut headers, "x-minio-error-code", code);
+    add_header(&mut headers, "x-amz-request-id", "0");
+    add_header(&mut headers, "x-minio-error-code", code);
     Error::Status {
         status,
         code: code.to_owned(),
@@ -166,17 +166,17 @@ fn refusal(status: StatusCode, code: &'static str, message: impl Into<String>) -
     }
 }
 
-fn failure(error: holdfast_minio::Error) -> Error {
+fn to_client_error(error: holdfast_minio::Error) -> Error {
     let (status, code) = match &error {
         holdfast_minio::Error::NoSuchBucket(_) => (StatusCode::NOT_FOUND, "NoSuchBucket"),
         holdfast_minio::Error::Object(_) => (StatusCode::CONFLICT, DAMAGED),
         holdfast_minio::Error::Volume(_) => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
     };
-    refusal(status, code, error.to_string())
+    status_error(status, code, error.to_string())
 }
 
 /// Adds a header. One that HTTP can't carry is left out, as MinIO does.
-fn add(headers: &mut HeaderMap, name: &str, value: impl AsRef<[u8]>) {
+fn add_header(headers: &mut HeaderMap, name: &str, value: impl AsRef<[u8]>) {
     if let (Ok(name), Ok(value)) = (
         HeaderName::try_from(name),
         HeaderValue::from_bytes(value.as_ref()),
@@ -197,21 +197,25 @@ fn parameter(head: &Parts, name: &str) -> Option<String> {
 fn respond(volume: &Volume, head: &Parts) -> Reply {
     if !head.method.is_safe() {
         let message = "MinIO's volume is read-only: only an import can use this link";
-        return Err(refusal(StatusCode::FORBIDDEN, "AccessDenied", message));
+        return Err(status_error(StatusCode::FORBIDDEN, "AccessDenied", message));
     }
     let path = percent_encoding::percent_decode_str(&head.uri.path()[1..]).decode_utf8_lossy();
     match path.split_once('/') {
         Some((bucket, key)) => object(volume, head, bucket, key),
         None if path.is_empty() => buckets(volume, &parameter(head, "prefix").unwrap_or_default()),
         None => {
-            let documents = volume.bucket(&path).map_err(failure)?.documents;
+            let documents = volume.bucket(&path).map_err(to_client_error)?.documents;
             match documents
                 .into_iter()
                 .find(|it| parameter(head, it.0).is_some())
             {
                 Some((_, text)) => document(text),
                 None if head.method == Method::HEAD => document(String::new()),
-                None => Err(refusal(StatusCode::NOT_FOUND, "NoSuchConfiguration", "")),
+                None => Err(status_error(
+                    StatusCode::NOT_FOUND,
+                    "NoSuchConfiguration",
+                    "",
+                )),
             }
         }
     }
@@ -221,12 +225,12 @@ fn buckets(volume: &Volume, prefix: &str) -> Reply {
     let mut entries = String::new();
     for name in volume
         .buckets()
-        .map_err(failure)?
+        .map_err(to_client_error)?
         .iter()
         .filter(|it| it.starts_with(prefix))
     {
         let created =
-            Timestamp::from_ms(volume.bucket(name).map_err(failure)?.created_ms).iso8601();
+            Timestamp::from_ms(volume.bucket(name).map_err(to_client_error)?.created_ms).iso8601();
         entries +=
             &format!("<Bucket><Name>{name}</Name><CreationDate>{created}</CreationDate></Bucket>");
     }
@@ -238,12 +242,15 @@ fn buckets(volume: &Volume, prefix: &str) -> Reply {
 fn object(volume: &Volume, head: &Parts, bucket: &str, key: &str) -> Reply {
     let (id, mut versions) = (
         parameter(head, "versionId"),
-        volume.versions(bucket, key).map_err(failure)?.into_iter(),
+        volume
+            .versions(bucket, key)
+            .map_err(to_client_error)?
+            .into_iter(),
     );
     let found = versions.find(|it| id.as_ref().is_none_or(|id| *id == it.summary.version_id));
-    let object = found.ok_or_else(|| refusal(StatusCode::NOT_FOUND, "NoSuchKey", ""))?;
+    let object = found.ok_or_else(|| status_error(StatusCode::NOT_FOUND, "NoSuchKey", ""))?;
     if object.summary.is_marker {
-        return Err(refusal(
+        return Err(status_error(
             StatusCode::METHOD_NOT_ALLOWED,
             "MethodNotAllowed",
             "",
@@ -255,15 +262,15 @@ fn object(volume: &Volume, head: &Parts, bucket: &str, key: &str) -> Reply {
     let size = object.summary.size;
     let range = requested_range(head, &object).filter(|it| it.start <= it.end && it.end <= size);
     let range =
-        range.ok_or_else(|| refusal(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidRange", ""))?;
+        range.ok_or_else(|| status_error(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidRange", ""))?;
     let mut headers = describe(&object);
-    add(
+    add_header(
         &mut headers,
         "content-length",
         (range.end - range.start).to_string(),
     );
     if !range.is_empty() {
-        add(
+        add_header(
             &mut headers,
             "content-range",
             format!("bytes {}-{}/{size}", range.start, range.end - 1),
@@ -271,7 +278,7 @@ fn object(volume: &Volume, head: &Parts, bucket: &str, key: &str) -> Reply {
     }
     match &object.obstacle {
         _ if head.method == Method::HEAD => Ok((headers, stream::empty().boxed())),
-        Some(obstacle) => Err(refusal(StatusCode::FORBIDDEN, UNSUPPORTED, obstacle)),
+        Some(obstacle) => Err(status_error(StatusCode::FORBIDDEN, UNSUPPORTED, obstacle)),
         None => Ok((headers, bytes(object, range)?)),
     }
 }
@@ -302,24 +309,24 @@ fn describe(object: &Object) -> HeaderMap {
     let (mut headers, summary) = (HeaderMap::new(), &object.summary);
     object
         .headers()
-        .for_each(|(name, value)| add(&mut headers, name, value));
-    add(&mut headers, "etag", format!("\"{}\"", summary.etag));
-    add(
+        .for_each(|(name, value)| add_header(&mut headers, name, value));
+    add_header(&mut headers, "etag", format!("\"{}\"", summary.etag));
+    add_header(
         &mut headers,
         "last-modified",
         Timestamp::from_ms(summary.modified_ms).http_date(),
     );
-    add(&mut headers, "x-amz-version-id", &summary.version_id);
-    add(
+    add_header(&mut headers, "x-amz-version-id", &summary.version_id);
+    add_header(
         &mut headers,
         "x-amz-tagging-count",
         form_urlencoded::parse(object.tags()).count().to_string(),
     );
     if object.is_encrypted() {
-        add(&mut headers, "x-amz-server-side-encryption", "AES256");
+        add_header(&mut headers, "x-amz-server-side-encryption", "AES256");
     }
     if let Some((name, digest)) = object.checksum() {
-        add(&mut headers, name, STANDARD.encode(digest));
+        add_header(&mut headers, name, STANDARD.encode(digest));
     }
     headers
 }
@@ -352,7 +359,7 @@ fn bytes(object: Object, range: Range<u64>) -> std::result::Result<Body, Error> 
     let mut pieces = object.read(range);
     let first = pieces.next().transpose();
     let first = first
-        .map_err(|it| refusal(StatusCode::CONFLICT, DAMAGED, it.to_string()))?
+        .map_err(|it| status_error(StatusCode::CONFLICT, DAMAGED, it.to_string()))?
         .unwrap_or_default();
     let left = len - first.len() as u64;
     let rest = stream::try_unfold((pieces, left), |(mut pieces, left)| async move {

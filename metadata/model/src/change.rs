@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back_and_the_schema_allows_it() {
+    fn stored_values_round_trip_and_are_allowed_by_the_schema() {
         let schema = include_str!("../../src/schema/0001_first.sql");
         let changes = schema.split("CREATE TABLE changes").nth(1).unwrap();
         let table = changes.split("CREATE ").next().unwrap();

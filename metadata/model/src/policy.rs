@@ -383,15 +383,17 @@ impl Policy {
     }
 
     fn scheme_by(&self, rule: Option<&PolicyRule>, region: &Region, len: u64) -> Scheme {
-        let named = self.regions.iter().find(|it| it.region == *region);
-        let other = named.and_then(|it| it.layout).or(rule.map(|it| it.layout));
-        let sizes = other.map_or(self.rule, |layout| SizeRule {
+        let region_entry = self.regions.iter().find(|it| it.region == *region);
+        let layout_override = region_entry
+            .and_then(|it| it.layout)
+            .or(rule.map(|it| it.layout));
+        let sizes = layout_override.map_or(self.rule, |layout| SizeRule {
             layout,
             small_copies: None,
             ..self.rule
         });
         let layout = sizes.layout_for(len);
-        let class = named.and_then(|it| it.class.as_ref());
+        let class = region_entry.and_then(|it| it.class.as_ref());
         let class = class.or(rule.and_then(|it| it.class.as_ref()));
         Scheme {
             pool: Pool {
@@ -455,12 +457,17 @@ mod tests {
         Policy::new("video".to_owned(), rule, FailureDomain::Drive)
     }
 
-    fn rule(prefix: &str, at_least_bytes: u64, below_bytes: Option<u64>, kept: &str) -> PolicyRule {
+    fn rule(
+        prefix: &str,
+        at_least_bytes: u64,
+        below_bytes: Option<u64>,
+        layout_text: &str,
+    ) -> PolicyRule {
         PolicyRule {
             prefix: prefix.to_owned(),
             at_least_bytes,
             below_bytes,
-            layout: layout(kept),
+            layout: layout(layout_text),
             class: None,
         }
     }
@@ -473,16 +480,16 @@ mod tests {
             rule("logs/", 0, None, "8+3"),
             rule("", 1 << 30, None, "16+4"),
         ];
-        let kept = |key: &str, len: u64| {
+        let layout_for = |key: &str, len: u64| {
             let policy = policy.clone().for_key(key.as_bytes());
             policy.scheme_in(&here(), len).layout.to_string()
         };
-        assert_eq!(kept("logs/a", 500), "copies:2");
-        assert_eq!(kept("logs/a", 1 << 20), "8+3");
-        assert_eq!(kept("logs/a", 1 << 31), "8+3");
-        assert_eq!(kept("log", 1 << 20), "4+2");
-        assert_eq!(kept("log", 500), "copies:3");
-        assert_eq!(kept("log", 1 << 30), "16+4");
+        assert_eq!(layout_for("logs/a", 500), "copies:2");
+        assert_eq!(layout_for("logs/a", 1 << 20), "8+3");
+        assert_eq!(layout_for("logs/a", 1 << 31), "8+3");
+        assert_eq!(layout_for("log", 1 << 20), "4+2");
+        assert_eq!(layout_for("log", 500), "copies:3");
+        assert_eq!(layout_for("log", 1 << 30), "16+4");
     }
 
     #[test]
@@ -511,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regions_class_comes_before_a_rules_and_that_before_the_policys() {
+    fn drive_class_precedence_is_region_then_rule_then_policy() {
         let mut policy = policy("4+2");
         assert!(!policy.has_drive_class());
         policy.class = "hdd".parse().unwrap();
@@ -547,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_policies_are_rejected() {
         assert_eq!(policy("4+2").check(), Ok(()));
         for name in ["", "Video", "4k", "a b", "standard", "a_b", &"a".repeat(33)] {
             let mut policy = policy("4+2");
@@ -579,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_for_the_policys_own_layout_only() {
+    fn the_quorum_applies_only_to_the_default_layout() {
         let mut policy = policy("4+2");
         policy.quorum = Some(6);
         assert_eq!(policy.scheme_in(&here(), 1 << 20).quorum, Some(6));
@@ -587,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_of_before_reads_as_it_was_meant() {
+    fn old_rows_parse_with_defaults_and_new_rows_round_trip() {
         let old = r#"{"name":"default","rule":{"layout":{"copies":{"n":3}},
             "copies_up_to_bytes":65536},"protect":"drive","generation":1}"#;
         let read: Policy = serde_json::from_str(old).unwrap();

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_are_read_as_people_write_them() {
+    fn modes_parse_leniently_and_print_canonically() {
         for (text, shown) in [
             (" Strong", "strong"),
             ("session", "session"),

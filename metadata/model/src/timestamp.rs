@@ -118,14 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn an_impossible_time_is_shown_and_never_panics() {
+    fn out_of_range_times_are_clamped() {
         let never = Timestamp::from_ms(u64::MAX);
         assert!(never.iso8601().starts_with("9999-12-31T23:59:59."));
         assert_eq!(never.http_date(), LAST_SECOND_HTTP);
     }
 
     #[test]
-    fn dates_are_read_and_nonsense_is_not() {
+    fn valid_dates_parse_and_invalid_ones_do_not() {
         let time = Timestamp::from_ms(1_255_369_830_000);
         assert_eq!(
             Timestamp::from_http_date("Mon, 12 Oct 2009 17:50:30 GMT"),

@@ -99,13 +99,13 @@ impl Apply for CreateBucket {
 #[command]
 pub async fn delete_bucket(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     let (BucketId(bucket), notification) = lock_with_notification(tx, name).await?;
-    let left = tx
+    let remaining_version = tx
         .fetch_one(
             "SELECT sequence FROM versions WHERE bucket_id = $1 LIMIT 1",
             values![bucket],
         )
         .await?;
-    if left.is_some() {
+    if remaining_version.is_some() {
         return Err(MetadataError::BucketNotEmpty);
     }
     if let Some(row) = crate::buckets::queries::of_id(tx, BucketId(bucket)).await? {
@@ -138,15 +138,15 @@ pub async fn delete_bucket(tx: &mut Tx<'_>, name: &str) -> Result<()> {
 #[command]
 pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning) -> Result<()> {
     let bucket = lock_exclusive(tx, name).await?;
-    let now = bucket.versioning;
-    if versioning != now {
+    let current = bucket.versioning;
+    if versioning != current {
         bucket.check_allows(Capability::Versioning)?;
         routes::refuse_if_any(tx, &bucket, "suspend versioning", |it| !it.is_mirror()).await?;
     }
     if bucket.object_lock != BucketLock::Off && versioning != Versioning::Enabled {
         return Err(MetadataError::HasObjectLock);
     }
-    if versioning == Versioning::Unversioned && now != Versioning::Unversioned {
+    if versioning == Versioning::Unversioned && current != Versioning::Unversioned {
         return Err(MetadataError::PreconditionFailed {
             condition: "versioning was never enabled",
         });
@@ -169,21 +169,22 @@ pub async fn confine_bucket(tx: &mut Tx<'_>, bucket: &str, mut regions: Vec<Regi
     regions.dedup();
     let bucket = lock_exclusive(tx, bucket).await?;
     let is_still_allowed = |region: &Region| regions.contains(region);
-    let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(is_still_allowed);
-    if !regions.is_empty() && !admits_all {
+    let keeps_all_regions =
+        !bucket.regions.is_empty() && bucket.regions.iter().all(is_still_allowed);
+    if !regions.is_empty() && !keeps_all_regions {
         bucket.check_allows(Capability::Confinement)?;
         routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
-        let left = tx
+        let existing_data = tx
             .fetch_one(
                 "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \
                  SELECT 1 FROM uploads WHERE bucket_id = $1 AND state = 'open' LIMIT 1",
                 values![bucket.id.0],
             )
             .await?;
-        if left.is_none() {
+        if existing_data.is_none() {
             safe_points::recover::refuse_if_loss_snapshot(tx, &bucket).await?;
         }
-        if left.is_some() || !safe_points::drop_unless_user_history(tx, bucket.id).await? {
+        if existing_data.is_some() || !safe_points::drop_unless_user_history(tx, bucket.id).await? {
             return Err(MetadataError::BucketNotEmpty);
         }
     }
@@ -299,11 +300,11 @@ pub(crate) async fn lock_exclusive_by_id(
 /// Like [`lock_exclusive`], but returns the bucket's id and the number of its notification
 /// configuration.
 pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Result<(BucketId, i64)> {
-    let numbers = Statement::new(
+    let statement = Statement::new(
         "SELECT bucket_id, notification FROM buckets WHERE name = $1",
         values![name],
     );
-    let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), numbers).await?;
+    let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), statement).await?;
     let row = row.ok_or(MetadataError::NoSuchBucket)?;
     let bucket = BucketId(row.signed(0)?);
     tx.pin.check_bucket(bucket)?;

@@ -408,16 +408,16 @@ impl LifecycleRules {
 
     /// Returns the common prefix of all keys to whose versions a rule may apply.
     pub fn common_prefix(&self) -> &str {
-        let about = self.0.iter().filter(|rule| rule.applies_to_versions());
-        let mut prefixes = about.map(|rule| rule.filter.prefix.as_str());
+        let version_rules = self.0.iter().filter(|rule| rule.applies_to_versions());
+        let mut prefixes = version_rules.map(|rule| rule.filter.prefix.as_str());
         let first = prefixes.next().unwrap_or_default();
         prefixes.fold(first, |common, prefix| {
-            let same = common
+            let common_len = common
                 .char_indices()
                 .zip(prefix.chars())
                 .find(|((_, ours), theirs)| ours != theirs)
                 .map_or(common.len().min(prefix.len()), |((at, _), _)| at);
-            &common[..same]
+            &common[..common_len]
         })
     }
 

@@ -116,12 +116,12 @@ impl Bucket {
         use BaseMode as B;
         use Capability as C;
         let (name, mode) = (&self.name, self.mode);
-        let fork = |what: &str| {
+        let fork_error = |what: &str| {
             Err(MetadataError::Conflict(format!(
                 "a fork can't have {what}: first run `holdfast admin fork detach {name}`"
             )))
         };
-        let import = |what: &str| {
+        let import_error = |what: &str| {
             Err(MetadataError::Conflict(format!(
                 "bucket {name} can't {what} during its import: see `holdfast admin import status {name}`"
             )))
@@ -132,16 +132,18 @@ impl Bucket {
                 let reason = "has history or replication to another bucket, or is a fork";
                 Err(self.not_importable(reason))
             }
-            (C::Versioning, B::Fork | B::DeletingFork) => fork("versioning"),
+            (C::Versioning, B::Fork | B::DeletingFork) => fork_error("versioning"),
             // Lifecycle rules would miss the objects that a fork reads from its base. They would
             // then expire such an object as soon as a request gives it a row in the fork.
-            (C::Lifecycle, B::Fork | B::DeletingFork) => fork("lifecycle rules"),
-            (C::Confinement, B::Fork | B::DeletingFork) => fork("its data confined to regions"),
+            (C::Lifecycle, B::Fork | B::DeletingFork) => fork_error("lifecycle rules"),
+            (C::Confinement, B::Fork | B::DeletingFork) => {
+                fork_error("its data confined to regions")
+            }
             (C::History, B::DeletingFork) => Err(MetadataError::NoSuchBucket),
-            (C::History, B::Import) => import("have snapshots or history"),
-            (C::SendReplicas, B::Import) => import("replicate to another bucket"),
-            (C::ReceiveReplicas, B::Import) => import("receive replicas"),
-            (C::Deletion, B::Import) => import("be deleted"),
+            (C::History, B::Import) => import_error("have snapshots or history"),
+            (C::SendReplicas, B::Import) => import_error("replicate to another bucket"),
+            (C::ReceiveReplicas, B::Import) => import_error("receive replicas"),
+            (C::Deletion, B::Import) => import_error("be deleted"),
             // A fork passes this check for replication, but is rejected later because it has no
             // versioning.
             (_, B::None)

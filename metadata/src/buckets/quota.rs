@@ -71,18 +71,18 @@ pub(crate) fn write(bucket: &Bucket, growth: Growth) -> Option<Statement<'static
 
 /// Fails if the growth would exceed the quota of the bucket or of its account.
 pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> Result<()> {
-    let more = Usage {
+    let added = Usage {
         versions: growth.versions.max(0).unsigned_abs(),
         bytes: (growth.bytes + growth.part_bytes).max(0).unsigned_abs(),
     };
-    if is_unlimited(bucket) || more == Usage::default() {
+    if is_unlimited(bucket) || added == Usage::default() {
         return Ok(());
     }
-    let single_write = QuotaDemand::single_write(more);
+    let single_write = QuotaDemand::single_write(added);
     let Some(reservations) = tx.reservations.clone() else {
         return check_unless_exempt(tx, bucket, single_write).await;
     };
-    let reservation = reservations.reserve(bucket, more, tx.member().is_some());
+    let reservation = reservations.reserve(bucket, added, tx.member().is_some());
     if tx.member().is_some() {
         return check_unless_exempt(tx, bucket, reservations.needed(&reservation).0).await;
     }
@@ -113,8 +113,9 @@ pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
 async fn check_unless_exempt(tx: &mut Tx<'_>, bucket: &Bucket, needed: QuotaDemand) -> Result<()> {
     match check_quotas(tx, bucket, needed).await {
         Err(over @ MetadataError::OverQuota(_)) => {
-            let mark = queries::bucket_setting(tx, bucket.id, AUDIT_LOG_SETTING).await?;
-            mark.map(drop).ok_or(over)
+            let audit_log_setting =
+                queries::bucket_setting(tx, bucket.id, AUDIT_LOG_SETTING).await?;
+            audit_log_setting.map(drop).ok_or(over)
         }
         result => result,
     }

@@ -29,9 +29,9 @@ const MAX_ABORTS_PER_CALL: usize = 16;
 pub async fn expire_uploads(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let now_ms = tx.trusted_ms();
     let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
-    let old = lock_idle_uploads(tx, limit, before_ms).await?;
+    let idle = lock_idle_uploads(tx, limit, before_ms).await?;
     let mut abandoned = Vec::new();
-    for upload in &old {
+    for upload in &idle {
         let active_ms = last_active_ms(tx, upload).await?;
         if active_ms > before_ms {
             // The upload is still in use, so record its last activity. UploadPart does not do
@@ -59,7 +59,7 @@ pub async fn expire_uploads(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
             )
             .await?;
     }
-    Ok(old.len() as u64 + released + forgotten)
+    Ok(idle.len() as u64 + released + forgotten)
 }
 
 /// The query for open uploads that are not known to have been active since `$1`.
@@ -98,11 +98,13 @@ async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64> {
     let Some(bucket) = tx.fetch_statement(&bucket).await?.pop() else {
         return Ok(0);
     };
-    let dating = LifecycleSchedule::of(tx, &buckets::commands::read(&bucket)?).await?;
-    Ok(match dating.of_upload(&row.bytes(1)?, row.number(2)?) {
-        Some(_) => tx.trusted_ms(),
-        None => row.optional_number(3)?.unwrap_or(0).min(tx.trusted_ms()),
-    })
+    let schedule = LifecycleSchedule::of(tx, &buckets::commands::read(&bucket)?).await?;
+    Ok(
+        match schedule.due_ms_of_upload(&row.bytes(1)?, row.number(2)?) {
+            Some(_) => tx.trusted_ms(),
+            None => row.optional_number(3)?.unwrap_or(0).min(tx.trusted_ms()),
+        },
+    )
 }
 
 fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {

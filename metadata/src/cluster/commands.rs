@@ -47,17 +47,20 @@ pub(crate) async fn announce(
          ON CONFLICT (id) DO UPDATE SET detail = excluded.detail, seen_ms = excluded.seen_ms",
         values![&process.id, &detail, now_ms],
     );
-    let forget = Statement::new(
+    let delete_silent = Statement::new(
         "DELETE FROM processes WHERE seen_ms < $1 AND id <> $2",
         values![
             now_ms.saturating_sub(SILENT_PROCESS_RETENTION_MS),
             &process.id
         ],
     );
-    tx.execute_all(&[renew, forget]).await?;
-    let facts = wrapping_key::KeyInventory::read(tx).await?;
-    facts.note_unshared(tx).await?;
-    Ok((facts.for_process(&process), facts.replacement().is_some()))
+    tx.execute_all(&[renew, delete_silent]).await?;
+    let inventory = wrapping_key::KeyInventory::read(tx).await?;
+    inventory.note_unshared(tx).await?;
+    Ok((
+        inventory.for_process(&process),
+        inventory.replacement().is_some(),
+    ))
 }
 
 /// Records the reads in progress of a gateway. To be called after each [`Metadata::announce`].

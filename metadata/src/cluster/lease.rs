@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_fence_is_good_for_its_term_and_all_clones_are_one() {
+    async fn a_fence_expires_after_its_term_and_clones_share_state() {
         let term = Duration::from_secs(20);
         assert_eq!(Fence::new("sweep").generation(), None);
         let fence = Fence::held("sweep", 3, Instant::now() + term);

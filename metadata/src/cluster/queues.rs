@@ -131,8 +131,8 @@ fn by_queue() -> impl Iterator<Item = &'static [(Queue, &'static str)]> {
 /// condition.
 fn statement(last_columns: &str) -> String {
     let column = |conditions: &[(Queue, &str)]| {
-        let holds = Vec::from_iter(conditions.iter().map(|it| it.1)).join(" OR ");
-        format!("CAST(CASE WHEN {holds} THEN 1 ELSE 0 END AS BIGINT)")
+        let any_condition = Vec::from_iter(conditions.iter().map(|it| it.1)).join(" OR ");
+        format!("CAST(CASE WHEN {any_condition} THEN 1 ELSE 0 END AS BIGINT)")
     };
     let columns = Vec::from_iter(by_queue().map(column)).join(", ");
     format!("{PARAMETERS} SELECT {columns}, {last_columns} FROM given")

@@ -90,12 +90,12 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
         return Some(vec![parse_one(url)?]);
     }
     let server = |index: usize| {
-        let host = nth(hosts, index, count)?;
+        let host = value_for_server(hosts, index, count)?;
         let at = if user.is_empty() { "" } else { "@" };
         let mut server = format!("{scheme}://{user}{at}{host}/{database}?");
         for (name, value) in &parameters {
             let value = if is_list(name) {
-                nth(value, index, count)?
+                value_for_server(value, index, count)?
             } else {
                 value
             };
@@ -176,7 +176,7 @@ fn is_list(name: &str) -> bool {
 }
 
 /// Returns the value for server `index` of `count` from a comma-separated list.
-fn nth(list: &str, index: usize, count: usize) -> Option<&str> {
+fn value_for_server(list: &str, index: usize, count: usize) -> Option<&str> {
     let values: Vec<&str> = list.split(',').collect();
     let value = match values.len() {
         1 => values[0],
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_shown_without_its_password() {
+    fn a_url_is_displayed_without_its_password() {
         for (url, expected) in [
             (
                 "postgres://me:s3cret@db.example:5433/holdfast",
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn several_servers_are_named_as_for_psql() {
+    fn multiple_hosts_use_the_libpq_syntax() {
         let named = |url: &str| -> Option<Vec<String>> {
             let options = options(url)?;
             let shown = |server: &PgConnectOptions| {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_without_repeating_it() {
+    fn invalid_urls_are_rejected_without_being_quoted() {
         for text in [
             "",
             "sqlite:x",

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_shows_the_databases_time_and_does_not_go_back() {
+    fn the_clock_follows_the_database_and_pauses_for_small_corrections() {
         let clock = DatabaseClock::new(Arc::new(ManualClock::new(5)));
         assert_eq!(clock.now_ms(), 5);
         let now = Instant::now();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_answer_is_no_measure() {
+    fn a_sample_with_a_long_round_trip_is_ignored() {
         let clock = DatabaseClock::new(Arc::new(ManualClock::new(5)));
         clock.note(Instant::now(), 1_000_000);
         let Some(sent_at) = Instant::now().checked_sub(Duration::from_secs(50)) else {

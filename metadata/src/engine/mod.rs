@@ -353,8 +353,8 @@ impl QueryLimits {
             // The server itself cancels a statement after one `DEADLINE`.
             Self::Leader(leader, silent) => {
                 let deadline = Instant::now() + 2 * DEADLINE;
-                let lapse = leader.run_unless_silent(silent, deadline, pending()).await;
-                lapse.map_err(Into::into)
+                let expired = leader.run_unless_silent(silent, deadline, pending()).await;
+                expired.map_err(Into::into)
             }
         }
     }

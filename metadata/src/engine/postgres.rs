@@ -85,7 +85,7 @@ const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 /// After a conditional write has failed, the conditions of later writes are checked before their
 /// upload for this long. It exceeds the interval at which clients poll a lock file with conditional
 /// PUTs.
-const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
+const EARLY_CONDITION_CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 const VACUUM_THRESHOLDS_RETRY: Duration = Duration::from_secs(600);
 
@@ -177,8 +177,12 @@ impl PostgresEngine {
         };
         tokio::spawn(watch.run(found));
         if !matches!(has_thresholds, Ok(true)) {
-            let setting = set_thresholds_later(Arc::clone(&hosts));
-            tokio::spawn(closed.clone().run_until_cancelled_owned(setting));
+            let set_thresholds_task = set_thresholds_later(Arc::clone(&hosts));
+            tokio::spawn(
+                closed
+                    .clone()
+                    .run_until_cancelled_owned(set_thresholds_task),
+            );
         }
         if !hosts.voters().is_empty() {
             let watching = leader::isolation::watch(hosts, Arc::clone(&shared.leader_state));
@@ -254,7 +258,7 @@ impl PostgresEngine {
     pub(crate) fn should_skip_early_condition_check(&self) -> bool {
         let refusal = *self.shared.last_refusal.lock();
         self.shared.buffers_writes()
-            && refusal.is_none_or(|at| at.elapsed() > REFUSAL_MEMORY)
+            && refusal.is_none_or(|at| at.elapsed() > EARLY_CONDITION_CHECK_PERIOD)
             && self.shared.sets.has_slot_for_clients()
     }
 
@@ -398,9 +402,9 @@ impl PostgresEngine {
     ) -> bool {
         let leader_state = &self.shared.leader_state;
         let is_unavailable = matches!(error, MetadataError::Unavailable(_));
-        let may_return =
+        let leader_may_return =
             leader_state.waits_for_leader() && leader_state.refusal(Access::Reads).is_ok();
-        if !is_unavailable || !may_return || tries.is_exhausted_after_attempt() {
+        if !is_unavailable || !leader_may_return || tries.is_exhausted_after_attempt() {
             return false;
         }
         leader_state.recheck(tries.deadline).await;
@@ -569,7 +573,7 @@ impl Shared {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let may_try = attempts < MAX_ATTEMPTS && Instant::now() < deadline;
+            let may_retry = attempts < MAX_ATTEMPTS && Instant::now() < deadline;
             let attempt = match first.take() {
                 Some(attempt) => attempt,
                 None => self.attempt(job, deadline).await,
@@ -578,8 +582,8 @@ impl Shared {
                 Attempt::Done => return Some(Ok(())),
                 Attempt::Failed(error) => return Some(Err(error)),
                 // The jitter keeps the conflicting transactions from colliding again.
-                Attempt::Conflicted(_) if may_try => sleep(jitter(attempts)).await,
-                Attempt::Disconnected(_) if may_try => self.leader_state.recheck(deadline).await,
+                Attempt::Conflicted(_) if may_retry => sleep(jitter(attempts)).await,
+                Attempt::Disconnected(_) if may_retry => self.leader_state.recheck(deadline).await,
                 Attempt::LockTimedOut(_) if Instant::now() < deadline => attempts -= 1,
                 Attempt::LockTimedOut(error)
                 | Attempt::Disconnected(error @ MetadataError::Unavailable(_)) => {
@@ -681,6 +685,6 @@ fn deadline_error() -> MetadataError {
 
 /// Returns a random delay of up to 5 ms per attempt.
 fn jitter(attempts: u32) -> Duration {
-    let chance = u32::from(Uuid::new_v4().as_bytes()[0]);
-    Duration::from_micros(u64::from(chance * attempts * 20))
+    let random_byte = u32::from(Uuid::new_v4().as_bytes()[0]);
+    Duration::from_micros(u64::from(random_byte * attempts * 20))
 }

@@ -263,14 +263,14 @@ mod tests {
         };
         assert_eq!(checked("db1:6000,[::1]:7000", "[::1]:7000"), Ok(()));
         assert_eq!(checked("db1", "standby"), Ok(()));
-        for (hosts, second, said) in [
+        for (hosts, second, expected_message) in [
             ("db1,other", "db2", "other:5432, and 0 servers"),
             ("db1", "db1:5432", "and 2 servers"),
             ("db1:1,db1:2", "db1:2", "matches several"),
             ("db1", "postgres://db2/h", "HOST:PORT"),
         ] {
             let refused = checked(hosts, second).unwrap_err();
-            assert!(refused.contains(said), "{refused}");
+            assert!(refused.contains(expected_message), "{refused}");
         }
     }
 }

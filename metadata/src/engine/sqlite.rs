@@ -84,9 +84,9 @@ impl SqliteEngine {
             let mut connection = files.connect().await?;
             schema::migrate_sqlite(&mut connection).await?;
             let position = Position::of_sqlite(&mut connection).await?;
-            let writing = files.connect_writer()?;
+            let writer_connection = files.connect_writer()?;
             connection.close().await?;
-            Ok((files, writing, position))
+            Ok((files, writer_connection, position))
         };
         let (files, connection, position) = match opened.await {
             Ok(opened) => opened,
@@ -396,7 +396,7 @@ impl Files {
         let mut lock = self.lock.lock();
         if let Some(file) = lock.take() {
             // Closing is not enough: a child process that is being spawned also has the file open.
-            let _left_to_the_close = file.unlock();
+            let _unlock_result = file.unlock();
         }
     }
 

@@ -88,7 +88,7 @@ pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String
         .await?;
     let found = found.ok_or(MetadataError::NotFound("webhook"))?;
     let consumer = webhook_consumer(name, found.number(0)?);
-    let user = tx
+    let using_bucket = tx
         .fetch_one(
             "SELECT bucket_name FROM notification_uses JOIN notifications \
              ON notifications.notification_number = notification_uses.notification_number \
@@ -96,8 +96,8 @@ pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String
             values![name],
         )
         .await?;
-    if let Some(user) = user {
-        return user.text(0).map(Some);
+    if let Some(using_bucket) = using_bucket {
+        return using_bucket.text(0).map(Some);
     }
     for sql in [
         "DELETE FROM webhook_messages WHERE webhook = $1",
@@ -139,7 +139,7 @@ pub async fn set_notifications(
         return Ok(missing);
     }
     end(tx, old).await?;
-    let number = begin(tx, name, &rules, bucket, &numbers).await?;
+    let number = store_rules(tx, name, &rules, bucket, &numbers).await?;
     tx.execute(
         "UPDATE buckets SET notification = $2 WHERE bucket_id = $1",
         values![bucket, number],
@@ -181,7 +181,7 @@ async fn lock_webhooks<'w>(tx: &mut Tx<'_>, webhooks: &BTreeSet<&'w str>) -> Res
 }
 
 /// Stores the new rules and returns their number, or 0 if there are no rules.
-async fn begin(
+async fn store_rules(
     tx: &mut Tx<'_>,
     name: &str,
     rules: &[NotificationRule],

@@ -35,8 +35,8 @@ impl Metadata {
         access_key: Option<&str>,
         bucket: Option<&str>,
     ) -> Result<Context> {
-        let assumed = || self.assumption.as_ref()?.take(access_key, bucket);
-        if let Some(cached) = assumed() {
+        let take_unconfirmed = || self.assumption.as_ref()?.take(access_key, bucket);
+        if let Some(cached) = take_unconfirmed() {
             return Ok(cached.without_expired(self.now_ms()));
         }
         if !self.caches_contexts() {
@@ -52,7 +52,7 @@ impl Metadata {
         // current as a newly loaded one.
         let current = cache.get(access_key, bucket, |confirmed| confirmed > began);
         let current = current.filter(|_| self.context_status() == ContextStatus::Current);
-        if let Some(cached) = assumed().or(current) {
+        if let Some(cached) = take_unconfirmed().or(current) {
             return Ok(cached.without_expired(self.now_ms()));
         }
         let sent = Instant::now();

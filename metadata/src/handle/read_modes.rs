@@ -151,8 +151,12 @@ pub(crate) enum QuerySource<'a> {
 impl QuerySource<'_> {
     pub(crate) async fn reader(self, isolation: Isolation, extent: Extent) -> Result<Reader> {
         match (self, isolation) {
-            (Self::Leader(engine, by), Isolation::Statement) => engine.reader(extent, by).await,
-            (Self::Leader(engine, by), Isolation::Snapshot) => engine.snapshot(extent, by).await,
+            (Self::Leader(engine, requester), Isolation::Statement) => {
+                engine.reader(extent, requester).await
+            }
+            (Self::Leader(engine, requester), Isolation::Snapshot) => {
+                engine.snapshot(extent, requester).await
+            }
             (Self::Replica(replica), Isolation::Statement) => replica.reader().await,
             (Self::Replica(replica), Isolation::Snapshot) => replica.snapshot().await,
         }

@@ -27,17 +27,17 @@ pub(super) async fn release(tx: &mut Tx<'_>, id: &str, next: Option<&str>) -> Re
     if next == Some(&name) {
         return Ok(());
     }
-    let former = format!("arn:aws:iam::{account}:{kind}/{name}");
-    edit_settings(tx, POLICY, &former, without_grants_to).await?;
-    let copied = base_denies::without_exemptions_of;
-    edit_settings(tx, base_denies::SETTING, &former, copied).await?;
-    edit_trust_policies(tx, &former).await
+    let former_arn = format!("arn:aws:iam::{account}:{kind}/{name}");
+    edit_settings(tx, POLICY, &former_arn, without_grants_to).await?;
+    let edit_base_denies = base_denies::without_exemptions_of;
+    edit_settings(tx, base_denies::SETTING, &former_arn, edit_base_denies).await?;
+    edit_trust_policies(tx, &former_arn).await
 }
 
 async fn edit_settings(
     tx: &mut Tx<'_>,
     setting: &str,
-    former: &str,
+    former_arn: &str,
     edit: fn(&str, &str) -> Option<String>,
 ) -> Result<()> {
     let page = "SELECT bucket_id, value FROM bucket_settings WHERE name = $1 AND bucket_id > $2 \
@@ -50,7 +50,7 @@ async fn edit_settings(
         }
         for row in rows {
             after = row.signed(0)?;
-            if edit(row.str(1)?, former).is_none() {
+            if edit(row.str(1)?, former_arn).is_none() {
                 continue;
             }
             // Read again under the bucket's lock, so that a concurrent change is neither lost nor
@@ -58,7 +58,7 @@ async fn edit_settings(
             buckets::commands::lock_exclusive_by_id(tx, BucketId(after)).await?;
             let current =
                 crate::buckets::queries::bucket_setting(tx, BucketId(after), setting).await?;
-            if let Some(edited) = current.and_then(|it| edit(&it, former)) {
+            if let Some(edited) = current.and_then(|it| edit(&it, former_arn)) {
                 let sql =
                     "UPDATE bucket_settings SET value = $3 WHERE bucket_id = $1 AND name = $2";
                 tx.execute(sql, values![after, setting, &edited]).await?;
@@ -67,7 +67,7 @@ async fn edit_settings(
     }
 }
 
-async fn edit_trust_policies(tx: &mut Tx<'_>, former: &str) -> Result<()> {
+async fn edit_trust_policies(tx: &mut Tx<'_>, former_arn: &str) -> Result<()> {
     let mut after = String::new();
     loop {
         let page = stored_policies::stored_policies(tx, PolicyLocation::Trust, &after).await?;
@@ -76,7 +76,7 @@ async fn edit_trust_policies(tx: &mut Tx<'_>, former: &str) -> Result<()> {
         }
         for stored in page {
             after = stored.cursor;
-            let Some(trust) = without_grants_to(&stored.text, former) else {
+            let Some(trust) = without_grants_to(&stored.text, former_arn) else {
                 continue;
             };
             let sql = "SELECT detail FROM iam_entities WHERE entity_id = $1";

@@ -48,11 +48,11 @@ macro_rules! select_keys {
 /// The column `key_limit` holds a key's *limit*, a policy that caps its rights. For a root key,
 /// that is either an IAM policy or a policy in the format of earlier releases. The same JSON can be
 /// valid in both formats, so an IAM policy is stored with this prefix.
-const IAM_LIMIT_MARK: &str = "iam:";
+const IAM_LIMIT_PREFIX: &str = "iam:";
 
 /// The document in a stored limit, and whether it is marked as an IAM policy.
 pub(super) fn split_limit(stored: &str) -> (&str, bool) {
-    let document = stored.strip_prefix(IAM_LIMIT_MARK);
+    let document = stored.strip_prefix(IAM_LIMIT_PREFIX);
     (document.unwrap_or(stored), document.is_some())
 }
 
@@ -152,12 +152,12 @@ pub(crate) async fn insert(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecr
 }
 
 async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> Result<()> {
-    let mark = if key.has_iam_limit {
-        IAM_LIMIT_MARK
+    let prefix = if key.has_iam_limit {
+        IAM_LIMIT_PREFIX
     } else {
         ""
     };
-    let policy = key.policy.as_ref().map(|text| format!("{mark}{text}"));
+    let policy = key.policy.as_ref().map(|text| format!("{prefix}{text}"));
     let policy = policy.as_deref();
     let (plain, sealed, root_fingerprint) = secret.columns();
     let status = if key.disabled { "inactive" } else { "active" };

@@ -230,16 +230,16 @@ pub(crate) async fn identity(
     author: &RuleAuthor,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
-    let (id, present) = match author {
+    let (id, current) = match author {
         RuleAuthor::Account => return Ok(None),
         RuleAuthor::User(id) => (id, query::user_identity(tx, id, parsed).await?),
         RuleAuthor::Role(id) => (id, query::role_identity(tx, id, parsed).await?),
     };
-    if present.as_ref().is_some_and(|it| !it.policies.is_empty()) {
-        return Ok(present);
+    if current.as_ref().is_some_and(|it| !it.policies.is_empty()) {
+        return Ok(current);
     }
     let Some(FormerAuthor { detail, policies }) = former_author(tx, bucket, id).await? else {
-        return Ok(present);
+        return Ok(current);
     };
     let record = match author {
         RuleAuthor::Role(_) => {
@@ -253,10 +253,10 @@ pub(crate) async fn identity(
         document: parsed.get(text, PolicyKind::Identity, name),
     });
     let policies = policies.collect();
-    if let Some(present) = present {
+    if let Some(current) = current {
         return Ok(Some(Identity {
             policies,
-            ..present
+            ..current
         }));
     }
     let account = reads::account_by(tx, AccountBy::Id(account)).await?;

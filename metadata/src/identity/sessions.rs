@@ -223,8 +223,8 @@ impl Apply for CreateSession {
         let source = new.source.text();
         let excess =
             "SELECT 1 FROM iam_sessions WHERE source = $1 AND ends_ms > $2 LIMIT 1 OFFSET $3";
-        let is_full = values![&source, now_ms, MAX_SESSIONS_PER_SOURCE - 1];
-        if tx.exists(excess, is_full).await? {
+        let excess_values = values![&source, now_ms, MAX_SESSIONS_PER_SOURCE - 1];
+        if tx.exists(excess, excess_values).await? {
             return Ok(false);
         }
         check_parents(tx, new).await?;
@@ -309,7 +309,7 @@ pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u
         now_ms
     ];
     let sql = concat!("DELETE FROM iam_sessions WHERE ", is_selected!());
-    let ended = end(tx, sql, selected).await?;
+    let ended = delete_with_descendants(tx, sql, selected).await?;
     if ended > 0 {
         let sql = "UPDATE meta SET value = $1 WHERE name = 'context_generation'";
         tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
@@ -331,11 +331,17 @@ pub(super) async fn revoke_for_key(tx: &mut Tx<'_>, access_key: &str) -> Result<
 /// Ends the sessions of a role or provider that is deleted.
 pub(super) async fn revoke_for_entity(tx: &mut Tx<'_>, id: &str) -> Result<()> {
     let sql = "DELETE FROM iam_sessions WHERE holder_id = $1 OR provider_id = $1";
-    end(tx, sql, values![id]).await.map(drop)
+    delete_with_descendants(tx, sql, values![id])
+        .await
+        .map(drop)
 }
 
 /// Runs a DELETE, then deletes the descendants of the deleted sessions.
-async fn end(tx: &mut Tx<'_>, delete: &'static str, values: &[Value<'_>]) -> Result<u64> {
+async fn delete_with_descendants(
+    tx: &mut Tx<'_>,
+    delete: &'static str,
+    values: &[Value<'_>],
+) -> Result<u64> {
     let orphans = "DELETE FROM iam_sessions WHERE parent_session IS NOT NULL AND ends_ms > $1 AND NOT EXISTS \
                    (SELECT 1 FROM iam_sessions AS parent WHERE parent.session_key = iam_sessions.parent_session)";
     let (mut total, mut ended, now_ms) = (0, tx.execute(delete, values).await?, tx.now_ms());

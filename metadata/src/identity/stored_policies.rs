@@ -80,7 +80,7 @@ impl PolicyLocation {
 #[query]
 pub async fn stored_policies(
     tx: &mut Tx<'_>,
-    place: PolicyLocation,
+    location: PolicyLocation,
     after: &str,
 ) -> Result<Vec<StoredPolicy>> {
     let read = |row: &Row| {
@@ -88,13 +88,13 @@ pub async fn stored_policies(
             cursor: row.text(0)?,
             account: account_id(row, 1)?,
             name: row.text(2)?,
-            text: match place {
+            text: match location {
                 PolicyLocation::Trust => row.json::<IamRole>(3)?.trust,
                 _ => row.text(3)?,
             },
         })
     };
-    tx.fetch(place.sql(), values![after])
+    tx.fetch(location.sql(), values![after])
         .await?
         .iter()
         .map(read)

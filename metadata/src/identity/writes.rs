@@ -214,10 +214,10 @@ async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
     }
     let id = account.to_string();
     // Usage and grants outlive the account under its id, so no other team may be given that id.
-    let remember = "INSERT INTO settings (name, value) \
+    let record_deleted_id = "INSERT INTO settings (name, value) \
                     SELECT 'deleted-account/' || account_id, name FROM accounts WHERE account_id = $1 \
                     ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-    tx.execute(remember, values![&id]).await?;
+    tx.execute(record_deleted_id, values![&id]).await?;
     // Delete the row before the search, because this waits for any CreateBucket that has locked it.
     delete(
         tx,
@@ -368,9 +368,9 @@ async fn put_version(tx: &mut Tx<'_>, policy_id: &str, version: &PolicyVersion) 
 }
 
 async fn check_default_version(tx: &mut Tx<'_>, policy_id: &str) -> Result<()> {
-    let lacks = "SELECT 1 FROM iam_entities WHERE entity_id = $1 AND NOT EXISTS \
+    let missing_version = "SELECT 1 FROM iam_entities WHERE entity_id = $1 AND NOT EXISTS \
                  (SELECT 1 FROM iam_policy_versions WHERE policy_id = $1 AND version = default_version)";
-    match tx.fetch_one(lacks, values![policy_id]).await? {
+    match tx.fetch_one(missing_version, values![policy_id]).await? {
         Some(_) => Err(MetadataError::NotFound("default policy version")),
         None => Ok(()),
     }

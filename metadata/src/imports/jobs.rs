@@ -50,11 +50,11 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
         return Err(bucket.not_importable("already has an import"));
     }
     safe_points::recover::refuse_if_loss_snapshot(tx, bucket).await?;
-    let mut without_points = bucket.clone();
+    let mut without_safe_points = bucket.clone();
     if !histories::has_user_history(tx, bucket.id).await? {
-        without_points.mode.history = HistoryMode::Off;
+        without_safe_points.mode.history = HistoryMode::Off;
     }
-    without_points.check_allows(Capability::Import)?;
+    without_safe_points.check_allows(Capability::Import)?;
     let sql = "SELECT 1 FROM versions WHERE bucket_id = $1 LIMIT 1";
     match tx.fetch_one(sql, values![bucket.id.0]).await? {
         Some(_) => Err(bucket.not_importable("already has objects here")),
@@ -202,20 +202,20 @@ pub async fn begin_import_phase(tx: &mut Tx<'_>, import: &Import) -> Result<()> 
 pub async fn clean_up_import(tx: &mut Tx<'_>, import: &Import) -> Result<bool> {
     let id = import.bucket;
     let bucket = buckets::commands::lock_by_id(tx, id).await?;
-    let finishing = bucket.filter(|_| import.job.phase == ImportPhase::Locking);
-    let finishes = finishing.is_some();
+    let finishing_bucket = bucket.filter(|_| import.job.phase == ImportPhase::Locking);
+    let is_finishing = finishing_bucket.is_some();
     update(tx, import, import.revision).await?;
     let sql = "SELECT key, uid, until_ms FROM import_locks WHERE bucket_id = $1 ORDER BY key, uid LIMIT 50";
     let locks = tx.fetch(sql, values![id.0]).await?;
     for row in &locks {
         let (key, uid) = (row.bytes(0)?, row.uuid(1)?);
-        if let Some(bucket) = &finishing {
+        if let Some(bucket) = &finishing_bucket {
             let (key, head) = (&key, write::lock_key(tx, id, &key).await?);
             let sql = "SELECT COALESCE(retain_until_ms, 0) FROM versions WHERE uid = $1";
-            if let Some(own) = tx.fetch_one(sql, values![&uid]).await? {
+            if let Some(version_row) = tx.fetch_one(sql, values![&uid]).await? {
                 let retention = Retention {
                     mode: RetentionMode::Compliance,
-                    until_ms: row.number(2)?.max(own.number(0)?),
+                    until_ms: row.number(2)?.max(version_row.number(0)?),
                 };
                 let kind = Kind::SourceLock(&uid, LockEdit::Retention(Some(retention)));
                 KeyChange::apply(tx, WriteTarget { bucket, key, head }, kind).await?;
@@ -229,12 +229,12 @@ pub async fn clean_up_import(tx: &mut Tx<'_>, import: &Import) -> Result<bool> {
     if tx.execute(sql, values![id.0]).await? > 0
         || !locks.is_empty()
         || seen::prune(tx, id).await?
-        || !finishes && at_finish::prune(tx, id).await?
-        || !finishes && differences::prune(tx, Pair::import(id)).await?
+        || !is_finishing && at_finish::prune(tx, id).await?
+        || !is_finishing && differences::prune(tx, Pair::import(id)).await?
     {
         return Ok(true);
     }
-    if finishes {
+    if is_finishing {
         let mut finished = import.clone();
         finished.job.phase = ImportPhase::Finished;
         update(tx, &finished, finished.revision + 1).await?;

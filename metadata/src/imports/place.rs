@@ -65,7 +65,7 @@ pub(crate) async fn find_slot(
     if let Some(outdated) = existing {
         remove(tx, target, outdated).await?;
     }
-    let limit = match &import_position.beneath {
+    let upper_sequence = match &import_position.beneath {
         Some(id) => {
             match versions::version(tx, bucket.id, key, &VersionSelector::Exact(id.clone())).await {
                 Ok(newer) if newer.is_imported() => newer.sequence,
@@ -77,14 +77,14 @@ pub(crate) async fn find_slot(
         }
         None => RESERVED_SEQUENCES,
     };
-    let older = versions::next_older(tx, bucket.id, key, limit, u64::MAX).await?;
-    let floor = older.as_ref().map_or(0, |it| it.sequence);
+    let older = versions::next_older(tx, bucket.id, key, upper_sequence, u64::MAX).await?;
+    let lower_sequence = older.as_ref().map_or(0, |it| it.sequence);
     let sequence = if import_position.beneath.is_some() {
-        limit - 1
+        upper_sequence - 1
     } else {
-        floor + SEQUENCE_GAP
+        lower_sequence + SEQUENCE_GAP
     };
-    if !(floor + 1..limit).contains(&sequence) {
+    if !(lower_sequence + 1..upper_sequence).contains(&sequence) {
         return Err(MetadataError::conflict(
             "the source has a new version between two that are already imported",
         ));

@@ -212,7 +212,7 @@ pub async fn add_unlisted_import_keys(
     keys: BTreeSet<String>,
 ) -> Result<()> {
     lock_importing(tx, bucket).await?;
-    let nothing = json(&SourceState::default())?;
+    let empty_state = json(&SourceState::default())?;
     for key in &keys {
         tx.execute(
             INSERT,
@@ -220,7 +220,7 @@ pub async fn add_unlisted_import_keys(
                 bucket.0,
                 key.as_bytes(),
                 super::KeyState::ALL_VERSIONS,
-                &nothing
+                &empty_state
             ],
         )
         .await?;

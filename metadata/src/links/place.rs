@@ -24,7 +24,7 @@ use crate::objects::versions::write::{self, WriteTarget};
 use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
 
-/// Number of sequences left free below each version that `move_up` moves. After a network partition
+/// Number of sequences left free below each version that `move_above_head` moves. After a network partition
 /// many older replicas arrive, and they then fit in without further moves.
 const SEQUENCE_GAP: u64 = 1 << 12;
 /// How far in the future a replica may be dated. The key's next writes inherit its date, so a wrong
@@ -86,13 +86,13 @@ pub(crate) async fn find_slot(
     {
         older = versions::next_older(tx, bucket, key, tied.sequence, at_ms).await?;
     }
-    let mut floor = older.map_or(0, |it| it.sequence);
-    let mut newer = versions::next_newer(tx, bucket, key, floor).await?;
+    let mut lower_sequence = older.map_or(0, |it| it.sequence);
+    let mut newer = versions::next_newer(tx, bucket, key, lower_sequence).await?;
     // Place the replica above any delete markers of lifecycle rules. Such a marker exists only in
     // this store, and must hide only the version that it expired.
     while let Some(marker) = newer.take_if(|it| it.is_expiry()) {
-        floor = marker.sequence;
-        newer = versions::next_newer(tx, bucket, key, floor).await?;
+        lower_sequence = marker.sequence;
+        newer = versions::next_newer(tx, bucket, key, lower_sequence).await?;
     }
     let Some(newer) = newer.filter(|_| !mutant::active(Mutant::LastArrivalWins)) else {
         return Ok(Slot::Logged);
@@ -119,9 +119,9 @@ pub(crate) async fn find_slot(
     let was_deleted = tx
         .exists(sql, values![bucket.0, key, &replica.version_id.0])
         .await?;
-    let mut sequence = floor + 1;
+    let mut sequence = lower_sequence + 1;
     if sequence == newer.sequence || was_deleted {
-        move_up(tx, target, floor).await?;
+        move_above_head(tx, target, lower_sequence).await?;
         sequence = target.head.sequence;
     }
     // The version counts as noncurrent from its arrival, so that lifecycle does not remove the
@@ -156,7 +156,7 @@ async fn check(tx: &mut Tx<'_>, target: &WriteTarget<'_>, replica: &Foreign) -> 
 
 /// Moves the versions above `floor` to sequences above the head's. Each is logged again, without a
 /// notification.
-async fn move_up(tx: &mut Tx<'_>, mut target: WriteTarget<'_>, floor: u64) -> Result<()> {
+async fn move_above_head(tx: &mut Tx<'_>, mut target: WriteTarget<'_>, floor: u64) -> Result<()> {
     let WriteTarget { bucket, key, .. } = target;
     for version in versions::all_newer(tx, bucket.id, key, floor).await? {
         target.head.sequence += SEQUENCE_GAP;

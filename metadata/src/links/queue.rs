@@ -320,9 +320,17 @@ pub async fn set_key_aside(tx: &mut Tx<'_>, queued: &QueuedKey, reason: String) 
     let sql = "UPDATE link_queue SET attempts = 0, error = CASE WHEN stamp = $3 THEN $4 END, \
                due_ms = CASE WHEN stamp = $3 THEN $5 ELSE $6 END, \
                comparison = CASE WHEN stamp < $7 THEN 0 ELSE comparison END WHERE route_id = $1 AND key = $2";
-    let (later_ms, now_ms) = (next_recheck_ms(tx, route).await?, tx.now_ms());
-    let compared_again = stamp + COMPARISON_STEP;
-    let values = values![route, key, stamp, &reason, later_ms, now_ms, compared_again];
+    let (recheck_ms, now_ms) = (next_recheck_ms(tx, route).await?, tx.now_ms());
+    let stamp_after_comparison = stamp + COMPARISON_STEP;
+    let values = values![
+        route,
+        key,
+        stamp,
+        &reason,
+        recheck_ms,
+        now_ms,
+        stamp_after_comparison
+    ];
     tx.execute(sql, values).await?;
     Ok(())
 }
@@ -339,9 +347,12 @@ pub async fn finish_key(tx: &mut Tx<'_>, queued: &QueuedKey, as_of_ms: u64) -> R
         let sql = "UPDATE link_queue SET due_ms = $3, attempts = 0, error = NULL, \
                    comparison = CASE WHEN stamp < $5 THEN 0 ELSE comparison END, \
                    changed_ms = CASE WHEN changed_ms < $4 THEN $4 ELSE changed_ms END WHERE route_id = $1 AND key = $2";
-        let compared_again = queued.stamp + COMPARISON_STEP;
-        tx.execute(sql, values![route, key, now_ms, as_of_ms, compared_again])
-            .await?;
+        let stamp_after_comparison = queued.stamp + COMPARISON_STEP;
+        tx.execute(
+            sql,
+            values![route, key, now_ms, as_of_ms, stamp_after_comparison],
+        )
+        .await?;
     }
     Ok(())
 }

@@ -84,15 +84,15 @@ pub(crate) async fn not_sealed_by(
 /// Re-encrypts the links' secrets with `to`, and returns their number. The caller holds the master
 /// key's lock.
 pub(crate) async fn reseal(tx: &mut Tx<'_>, secrets: &Secrets, to: &MasterKey) -> Result<u64> {
-    let mut done = 0;
+    let mut resealed_count = 0;
     for (secret, link) in not_sealed_by(tx, secrets, to).await? {
         let sealed = to.seal_secret(&associated_data(&link.name), &secret);
         let sql = "UPDATE links SET sealed_secret = $3 WHERE name = $1 AND sealed_secret = $2";
-        done += tx
+        resealed_count += tx
             .execute(sql, values![&link.name, &link.sealed_secret, &sealed])
             .await?;
     }
-    Ok(done)
+    Ok(resealed_count)
 }
 
 /// Adds or replaces a link.

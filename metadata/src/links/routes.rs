@@ -59,13 +59,13 @@ pub(crate) async fn replace(
     if plans.is_empty() && !bucket.mode.has_routes {
         return Ok(());
     }
-    let (mut old, others): (Vec<_>, Vec<_>) = routes(tx, Some(bucket.id))
+    let (mut old, unaffected): (Vec<_>, Vec<_>) = routes(tx, Some(bucket.id))
         .await?
         .into_iter()
         .partition(|it| is_affected(&it.plan));
-    let mut has_routes = !others.is_empty();
+    let mut has_routes = !unaffected.is_empty();
     for plan in plans {
-        if others
+        if unaffected
             .iter()
             .any(|it| it.plan.destination == plan.destination)
         {
@@ -74,7 +74,7 @@ pub(crate) async fn replace(
                 "the import of bucket {name} still mirrors to {destination}"
             )));
         }
-        let at = old
+        let old_index = old
             .iter()
             .position(|it| it.plan.destination == plan.destination);
         let (mut new_plan, start_ms) = (
@@ -83,13 +83,19 @@ pub(crate) async fn replace(
         );
         starts::inherit(
             &mut new_plan.rules,
-            at.map_or(&[], |at| &old[at].plan.rules),
+            old_index.map_or(&[], |old_index| &old[old_index].plan.rules),
             start_ms,
         );
         // Rules that were never enabled need no route.
         if plan.is_mirror() || !new_plan.rules.is_empty() {
-            check(tx, bucket, plan).await?;
-            store(tx, bucket.id, new_plan, at.map(|at| old.remove(at))).await?;
+            check_route_allowed(tx, bucket, plan).await?;
+            upsert_route(
+                tx,
+                bucket.id,
+                new_plan,
+                old_index.map(|old_index| old.remove(old_index)),
+            )
+            .await?;
             has_routes = true;
         }
     }
@@ -104,7 +110,7 @@ pub(crate) async fn replace(
     Ok(())
 }
 
-async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()> {
+async fn check_route_allowed(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()> {
     if let Some(link) = &plan.destination.link {
         registry::hold(tx, link).await?;
     }
@@ -129,18 +135,18 @@ pub(crate) fn refuse_if_confined(bucket: &Bucket) -> Result<()> {
     Ok(())
 }
 
-/// Inserts or updates a route. `before` is the existing route to the same destination.
-async fn store(
+/// Inserts or updates a route. `existing` is the existing route to the same destination.
+async fn upsert_route(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     plan: RoutePlan,
-    before: Option<Route>,
+    existing: Option<Route>,
 ) -> Result<()> {
     let now_ms = tx.now_ms();
-    if before.as_ref().is_some_and(|it| it.plan == plan) {
+    if existing.as_ref().is_some_and(|it| it.plan == plan) {
         return Ok(());
     }
-    let id = before.as_ref().map_or_else(Uuid::now_v7, |it| it.id);
+    let id = existing.as_ref().map_or_else(Uuid::now_v7, |it| it.id);
     let sql = "INSERT INTO link_routes (route_id, bucket_id, link, plan, compared_ms, comparison) VALUES ($1, $2, $3, $4, $5, 0) \
                ON CONFLICT (route_id) DO UPDATE SET plan = $4";
     tx.execute(
@@ -157,7 +163,7 @@ async fn store(
     events::commands::register(tx, CONSUMER).await?;
     // Start a comparison, to queue the existing versions that the new or changed rules cover. The
     // change log only supplies later writes.
-    if !plan.is_mirror() && before.is_none_or(|it| it.plan.rules != plan.rules) {
+    if !plan.is_mirror() && existing.is_none_or(|it| it.plan.rules != plan.rules) {
         compare_route(tx, id, Comparison::Own).await?;
     }
     Ok(())

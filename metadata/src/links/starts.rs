@@ -47,11 +47,11 @@ pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) 
 
 /// Returns the time from which `rule` replicates delete markers, or `None` if it replicates none.
 /// That is the latest such time among the old rules that covered its keys. An old rule that
-/// replicated no deletes counts as `now_ms`. `above` holds the new rules that take precedence over
+/// replicated no deletes counts as `now_ms`. `preceding_rules` holds the new rules that take precedence over
 /// `rule`.
 fn start_of_deletes(
     rule: &LinkRule,
-    above: &[LinkRule],
+    preceding_rules: &[LinkRule],
     old: &[LinkRule],
     now_ms: u64,
 ) -> Option<u64> {
@@ -61,11 +61,11 @@ fn start_of_deletes(
         .iter()
         .filter(|it| includes(it, rule) || includes(rule, it))
     {
-        let is_above = |it: &LinkRule| match it.is_disabled {
+        let shadows_old_rule = |it: &LinkRule| match it.is_disabled {
             true => old.is_disabled && has_same_filter(it, old),
             false => includes(it, old),
         };
-        if has_same_filter(old, rule) || !above.iter().any(is_above) {
+        if has_same_filter(old, rule) || !preceding_rules.iter().any(shadows_old_rule) {
             from_ms = from_ms.max(old.deletes_from_ms.unwrap_or(now_ms));
             if includes(old, rule) {
                 break;
@@ -91,7 +91,7 @@ mod tests {
     /// Stores each replication configuration in turn, at the times 1, 2, ... Returns `from_ms` and
     /// `deletes_from_ms` of each rule after the last one. A rule is written as `PREFIX:FLAGS`, with
     /// the flags `e` (existing objects), `d` (deletes) and `o` (off).
-    fn after(documents: &[&str]) -> Vec<(Option<u64>, Option<u64>)> {
+    fn start_times_after(documents: &[&str]) -> Vec<(Option<u64>, Option<u64>)> {
         let mut stored = Vec::new();
         for (now_ms, document) in (1..).zip(documents) {
             let rules =
@@ -119,27 +119,39 @@ mod tests {
 
     #[test]
     fn a_rule_keeps_its_backlog_and_gains_no_older_versions() {
-        assert_eq!(after(&["a:e :"]), [(None, None), (Some(1), None)]);
-        assert_eq!(after(&[":", "a:"]), [(Some(1), None)]);
-        assert_eq!(after(&["a:", ":"]), [(Some(2), None), (Some(1), None)]);
-        assert_eq!(after(&[":o", ":", ":o", ":"]), [(Some(2), None)]);
+        assert_eq!(
+            start_times_after(&["a:e :"]),
+            [(None, None), (Some(1), None)]
+        );
+        assert_eq!(start_times_after(&[":", "a:"]), [(Some(1), None)]);
+        assert_eq!(
+            start_times_after(&["a:", ":"]),
+            [(Some(2), None), (Some(1), None)]
+        );
+        assert_eq!(
+            start_times_after(&[":o", ":", ":o", ":"]),
+            [(Some(2), None)]
+        );
     }
 
     #[test]
     fn earlier_deletes_are_never_applied() {
         assert_eq!(
-            after(&["a:ed :e", "a:ed :ed"]),
+            start_times_after(&["a:ed :e", "a:ed :ed"]),
             [(None, Some(0)), (None, Some(2))]
         );
-        assert_eq!(after(&["a:e :ed", ":ed"]), [(None, Some(2))]);
+        assert_eq!(start_times_after(&["a:e :ed", ":ed"]), [(None, Some(2))]);
         assert_eq!(
-            after(&["a:e :ed", ":ed a:e"]),
+            start_times_after(&["a:e :ed", ":ed a:e"]),
             [(None, Some(2)), (None, None)]
         );
         assert_eq!(
-            after(&["a:e :ed", "a:eo :ed"]),
+            start_times_after(&["a:e :ed", "a:eo :ed"]),
             [(None, None), (None, Some(2))]
         );
-        assert_eq!(after(&[":ed", ":edo", ":ed"]), [(None, Some(3))]);
+        assert_eq!(
+            start_times_after(&[":ed", ":edo", ":ed"]),
+            [(None, Some(3))]
+        );
     }
 }

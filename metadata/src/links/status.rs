@@ -27,13 +27,13 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
     let sql = "SELECT bucket_id, COUNT(DISTINCT key), MIN(at_ms), COUNT(*) FROM (SELECT bucket_id, key, at_ms FROM changes \
                WHERE (transaction_id, change_number) > (SELECT transaction_id, change_number FROM change_consumers WHERE name = $1) \
                ORDER BY transaction_id, change_number LIMIT $2) AS unread GROUP BY bucket_id";
-    let unread = tx.fetch(sql, values![CONSUMER, MAX_COUNTED_ROWS]).await?;
-    let is_truncated = unread
+    let unread_changes = tx.fetch(sql, values![CONSUMER, MAX_COUNTED_ROWS]).await?;
+    let is_truncated = unread_changes
         .iter()
         .map(|row| row.number(3))
         .sum::<Result<u64>>()?
         == MAX_COUNTED_ROWS;
-    let is_unknown = is_truncated || queue::has_missed_changes(tx).await?;
+    let is_backlog_unknown = is_truncated || queue::has_missed_changes(tx).await?;
     let mut statuses = Vec::new();
     for mut route in routes {
         let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM link_queue WHERE route_id = $1 LIMIT $2) AS pending), \
@@ -45,14 +45,14 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
             .ok_or(MetadataError::NotFound("route"))?;
         let (mut pending, mut oldest_ms) =
             (row.number(0)?, row.optional_number(2)?.unwrap_or(u64::MAX));
-        if let Some(own) = unread
+        if let Some(bucket_changes) = unread_changes
             .iter()
             .find(|it| it.signed(0).is_ok_and(|id| id == route.bucket.0))
         {
-            pending += own.number(1)?;
-            oldest_ms = oldest_ms.min(own.number(2)?);
+            pending += bucket_changes.number(1)?;
+            oldest_ms = oldest_ms.min(bucket_changes.number(2)?);
         }
-        route.is_comparing |= is_unknown;
+        route.is_comparing |= is_backlog_unknown;
         statuses.push(RouteStatus {
             differences: differences::open_differences(tx, route.pair()).await?,
             route,

@@ -264,7 +264,7 @@ mod tests {
     const NOW: u64 = 1_000_000;
 
     #[test]
-    fn an_audit_judges_removals_as_the_lock_does() {
+    fn audit_check_agrees_with_is_locked() {
         let holds = [None, Some(false), Some(true)];
         let modes = [RetentionMode::Governance, RetentionMode::Compliance];
         let mut retentions = vec![None];
@@ -284,8 +284,8 @@ mod tests {
         }
         for lock in locks {
             for bypass in [Bypass::No, Bypass::Governance] {
-                let kept = RemovedLock::of(&lock, bypass);
-                let forbidden = kept.and_then(|kept| kept.forbids(NOW));
+                let removed_lock = RemovedLock::of(&lock, bypass);
+                let forbidden = removed_lock.and_then(|removed_lock| removed_lock.forbids(NOW));
                 let is_locked = lock.is_locked(NOW, bypass);
                 assert_eq!(forbidden.is_some(), is_locked, "{lock:?} {bypass:?}");
             }
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_locked_until_its_time_has_come() {
+    fn a_version_is_locked_until_its_retention_expires() {
         use RetentionMode::{Compliance, Governance};
         for mode in [Governance, Compliance] {
             assert!(lock(mode, NOW + 1).is_locked(NOW, Bypass::No));
@@ -322,49 +322,53 @@ mod tests {
     fn a_retention_only_grows_unless_governance_is_bypassed() {
         use RetentionMode::{Compliance, Governance};
         let new = |mode, until_ms| Retention { mode, until_ms };
-        let may = |old: VersionLock, new: Option<Retention>, bypass| {
+        let is_allowed = |old: VersionLock, new: Option<Retention>, bypass| {
             old.allows_retention_change(new.as_ref(), NOW, bypass)
         };
         for mode in [Governance, Compliance] {
             let old = lock(mode, NOW + 10);
-            assert!(may(old, Some(new(mode, NOW + 10)), Bypass::No));
-            assert!(may(old, Some(new(mode, NOW + 11)), Bypass::No));
-            assert!(!may(old, Some(new(mode, NOW + 9)), Bypass::No));
-            assert!(!may(old, None, Bypass::No));
+            assert!(is_allowed(old, Some(new(mode, NOW + 10)), Bypass::No));
+            assert!(is_allowed(old, Some(new(mode, NOW + 11)), Bypass::No));
+            assert!(!is_allowed(old, Some(new(mode, NOW + 9)), Bypass::No));
+            assert!(!is_allowed(old, None, Bypass::No));
             let expired = lock(mode, NOW);
-            assert!(may(expired, None, Bypass::No));
-            assert!(may(expired, Some(new(Governance, NOW + 1)), Bypass::No));
+            assert!(is_allowed(expired, None, Bypass::No));
+            assert!(is_allowed(
+                expired,
+                Some(new(Governance, NOW + 1)),
+                Bypass::No
+            ));
         }
         let governance = lock(Governance, NOW + 10);
-        assert!(!may(
+        assert!(!is_allowed(
             governance,
             Some(new(Compliance, NOW + 99)),
             Bypass::No
         ));
-        assert!(may(
+        assert!(is_allowed(
             governance,
             Some(new(Compliance, NOW + 1)),
             Bypass::Governance
         ));
-        assert!(may(governance, None, Bypass::Governance));
+        assert!(is_allowed(governance, None, Bypass::Governance));
         let compliance = lock(Compliance, NOW + 10);
-        assert!(!may(
+        assert!(!is_allowed(
             compliance,
             Some(new(Governance, NOW + 99)),
             Bypass::Governance
         ));
-        assert!(!may(
+        assert!(!is_allowed(
             compliance,
             Some(new(Compliance, NOW + 9)),
             Bypass::Governance
         ));
-        assert!(!may(compliance, None, Bypass::Governance));
-        assert!(!may(
+        assert!(!is_allowed(compliance, None, Bypass::Governance));
+        assert!(!is_allowed(
             VersionLock::Unreadable,
             Some(new(Compliance, u64::MAX)),
             Bypass::Governance
         ));
-        assert!(may(
+        assert!(is_allowed(
             VersionLock::default(),
             Some(new(Compliance, NOW + 1)),
             Bypass::No
@@ -372,22 +376,22 @@ mod tests {
     }
 
     #[test]
-    fn a_default_is_never_shorter_than_the_calendar() {
-        let of = |period| {
+    fn retention_years_are_never_shorter_than_calendar_years() {
+        let days_in = |period| {
             let default = DefaultRetention {
                 mode: RetentionMode::Governance,
                 period,
             };
             default.from(0).until_ms / DAY_MS
         };
-        assert_eq!(of(RetentionPeriod::Days(30)), 30);
-        assert_eq!(of(RetentionPeriod::Years(1)), 366);
-        assert_eq!(of(RetentionPeriod::Years(4)), 1461);
-        assert_eq!(of(RetentionPeriod::Years(5)), 1827);
+        assert_eq!(days_in(RetentionPeriod::Days(30)), 30);
+        assert_eq!(days_in(RetentionPeriod::Years(1)), 366);
+        assert_eq!(days_in(RetentionPeriod::Years(4)), 1461);
+        assert_eq!(days_in(RetentionPeriod::Years(5)), 1827);
     }
 
     #[test]
-    fn what_a_bucket_column_holds_is_read_back_or_counts_as_unreadable() {
+    fn bucket_lock_round_trips_and_invalid_json_is_unreadable() {
         let default = DefaultRetention {
             mode: RetentionMode::Compliance,
             period: RetentionPeriod::Years(7),

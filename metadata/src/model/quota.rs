@@ -18,15 +18,15 @@ impl Quota {
         self.bytes.is_none() && self.objects.is_none()
     }
 
-    /// Returns the limit that a write would exceed by adding `more` to `used`. `of` names the
+    /// Returns the limit that a write would exceed by adding `added` to `used`. `of` names the
     /// quota's holder: `bucket` or `account`. A write that adds nothing never exceeds a limit.
-    pub fn exceeded_by(&self, of: &'static str, used: Usage, more: Usage) -> Option<OverQuota> {
-        let over = |what, used: u64, more: u64, limit: Option<u64>| {
-            let limit = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit)?;
+    pub fn exceeded_by(&self, of: &'static str, used: Usage, added: Usage) -> Option<OverQuota> {
+        let check_limit = |what, used: u64, added: u64, limit: Option<u64>| {
+            let limit = limit.filter(|limit| added > 0 && used.saturating_add(added) > *limit)?;
             Some(OverQuota { of, what, limit })
         };
-        over("bytes", used.bytes, more.bytes, self.bytes)
-            .or_else(|| over("objects", used.versions, more.versions, self.objects))
+        check_limit("bytes", used.bytes, added.bytes, self.bytes)
+            .or_else(|| check_limit("objects", used.versions, added.versions, self.objects))
     }
 }
 
@@ -48,9 +48,11 @@ pub struct RemainingQuota {
 }
 
 impl RemainingQuota {
-    pub(crate) fn fits(self, more: Usage) -> bool {
-        self.bytes.is_none_or(|room| more.bytes <= room)
-            && self.objects.is_none_or(|room| more.versions <= room)
+    pub(crate) fn fits(self, added: Usage) -> bool {
+        self.bytes.is_none_or(|remaining| added.bytes <= remaining)
+            && self
+                .objects
+                .is_none_or(|remaining| added.versions <= remaining)
     }
 }
 

@@ -34,14 +34,14 @@ impl AuthorizedTarget {
 
     pub(crate) fn check_bucket(self, found: BucketId) -> Result<()> {
         match self.bucket {
-            Some(pinned) if pinned != found => Err(MetadataError::NoSuchBucket),
+            Some(authorized) if authorized != found => Err(MetadataError::NoSuchBucket),
             _ => Ok(()),
         }
     }
 
     pub(crate) fn check_version(self, found: Option<Uuid>) -> Result<()> {
         match self.version {
-            Some(pinned) if Some(pinned) != found => Err(MetadataError::NoSuchVersion),
+            Some(authorized) if Some(authorized) != found => Err(MetadataError::NoSuchVersion),
             _ => Ok(()),
         }
     }

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_another_process_may_have_written_before_is_no_change() {
+    fn changes_within_clock_skew_or_in_the_future_are_ignored() {
         let is_unchanged = |changed_ms, max_skew_ms| {
             check_unchanged(1000, Some(changed_ms), 9000, max_skew_ms).is_ok()
         };

@@ -45,15 +45,15 @@ impl Apply for DeleteObject {
             // version that the client meant, and its arrival time needs no check.
             tx.pin.write_order = None;
         }
-        let keys = match version {
+        let lock_scope = match version {
             Some(_) => LockScope::Known,
             // Create a `heads` row even for an unknown key. The row records this delete's arrival
             // time, so that an earlier write that stalled can't create the key afterwards.
             None if tx.pin.write_order.is_some() => LockScope::All,
             None => LockScope::KnownOrVersioned,
         };
-        let open = LockKey::new(&self.bucket, &self.key, keys).of_version(version);
-        let mut locked = open.run(tx).await?;
+        let lock_request = LockKey::new(&self.bucket, &self.key, lock_scope).of_version(version);
+        let mut locked = lock_request.run(tx).await?;
         if locked.head.is_none() && locked.bucket.mode.is_importing() {
             // An import may be about to create the key. Lock the key although it has no head yet,
             // so that this delete and that import run one after the other.
@@ -66,7 +66,7 @@ impl Apply for DeleteObject {
         condition::check_delete(&self.condition, existing)?;
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
-        let (mut changed, outcome) = match (version, locked.bucket.versioning) {
+        let (mut row_counts, outcome) = match (version, locked.bucket.versioning) {
             (Some(version_id), _) => {
                 let outcome = DeleteOutcome {
                     version_id: Some(version_id.clone()),
@@ -85,7 +85,7 @@ impl Apply for DeleteObject {
                 self.put_marker(tx, &locked, writes).await?
             }
         };
-        recorded.check(&mut changed)?;
+        recorded.check(&mut row_counts)?;
         Ok(outcome)
     }
 }
@@ -115,8 +115,8 @@ impl Apply for Staged<DeleteObject> {
         };
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &delete.op, tx.now_ms());
-        let (mut changed, staged) = staging.finish(tx, write, writes).await?;
-        recorded.check(&mut changed)?;
+        let (mut row_counts, staged) = staging.finish(tx, write, writes).await?;
+        recorded.check(&mut row_counts)?;
         Ok(DeleteOutcome {
             delete_marker: staged.version_id.is_some(),
             version_id: staged.version_id,
@@ -145,13 +145,13 @@ impl DeleteObject {
                 change.run(tx, writes).await
             }
             None => {
-                let (bucket, names_null) = (
+                let (bucket, targets_null_version) = (
                     &locked.bucket,
                     self.version.exact().is_none_or(VersionId::is_null),
                 );
                 if bucket.mode.is_importing()
                     && bucket.versioning == Versioning::Unversioned
-                    && names_null
+                    && targets_null_version
                 {
                     let target = locked.target(&self.key)?;
                     KeyChange::apply(tx, target, Kind::Hide(logged)).await?;

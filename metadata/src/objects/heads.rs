@@ -90,7 +90,7 @@ pub(crate) struct DeletedKey {
     bucket: BucketId,
     key: Vec<u8>,
     /// The head's last sequence if the head may be deleted, and `None` if it is still needed.
-    pub(crate) unused_at: Option<u64>,
+    pub(crate) unused_at_sequence: Option<u64>,
 }
 
 /// Queues a key whose lock the transaction holds.
@@ -179,7 +179,7 @@ pub(crate) async fn queued(
             queued_ms: row.number(0)?,
             bucket: BucketId(row.signed(1)?),
             key: row.bytes(2)?,
-            unused_at: row.optional_number(3)?,
+            unused_at_sequence: row.optional_number(3)?,
         })
     };
     rows.iter().map(read).collect()

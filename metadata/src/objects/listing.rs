@@ -88,7 +88,7 @@ impl Source for Objects {
         &item.key
     }
 
-    fn behind(item: &Version) -> Position<()> {
+    fn position_after(item: &Version) -> Position<()> {
         Position::From([&item.key[..], &[0]].concat())
     }
 }
@@ -201,7 +201,7 @@ impl Source for Versions {
         &item.key
     }
 
-    fn behind(item: &Version) -> Position<OlderThan> {
+    fn position_after(item: &Version) -> Position<OlderThan> {
         let (id, sequence) = (None, item.sequence);
         Position::Within(item.key.clone(), OlderThan { id, sequence })
     }
@@ -226,10 +226,10 @@ pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPa
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = scan.start(query.after.as_deref());
     let page = match (&from, folders::delimiter_successor(query)) {
-        (Some(Position::From(from)), Some(behind))
+        (Some(Position::From(from)), Some(after_delimiter))
             if tx.dialect() == Dialect::Postgres && scan.limit > 0 =>
         {
-            folders::objects(tx, query.bucket, &scan, from, &behind).await?
+            folders::objects(tx, query.bucket, &scan, from, &after_delimiter).await?
         }
         _ => scan.page(tx, &Objects(query.bucket), from).await?,
     };
@@ -244,12 +244,21 @@ pub(crate) async fn versions(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListP
         _ => scan.start(query.after.as_deref()),
     };
     let page = match (&from, folders::delimiter_successor(query)) {
-        (Some(from), Some(behind)) if tx.dialect() == Dialect::Postgres && scan.limit > 0 => {
+        (Some(from), Some(after_delimiter))
+            if tx.dialect() == Dialect::Postgres && scan.limit > 0 =>
+        {
             let (from, older_than) = match from {
                 Position::From(from) => (from, None),
                 Position::Within(key, version) => (key, version.id.as_ref()),
             };
-            folders::versions(tx, query.bucket, &scan, (from, older_than), &behind).await?
+            folders::versions(
+                tx,
+                query.bucket,
+                &scan,
+                (from, older_than),
+                &after_delimiter,
+            )
+            .await?
         }
         _ => scan.page(tx, &Versions(query.bucket), from).await?,
     };

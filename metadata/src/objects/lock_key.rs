@@ -23,13 +23,13 @@ use crate::sql::{Dialect, FetchedRows, Reads, RowsHandle, Statement, Tx, values}
 /// Returns the statements that PUT and DELETE begin with on PostgreSQL, so that
 /// [`crate::sql::prepared`] can prepare them in advance. Their arguments are placeholders.
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
-    let open = |keys| LockKey::new("", b"", keys);
+    let lock_request = |scope| LockKey::new("", b"", scope);
     vec![
         Lock::bucket("").share(),
         buckets::commands::by_name(""),
-        open(LockScope::All).head(Dialect::Postgres, 0, 0),
-        open(LockScope::KnownOrVersioned).head(Dialect::Postgres, 0, 0),
-        open(LockScope::All).existing(),
+        lock_request(LockScope::All).head(Dialect::Postgres, 0, 0),
+        lock_request(LockScope::KnownOrVersioned).head(Dialect::Postgres, 0, 0),
+        lock_request(LockScope::All).existing(),
         Policies::of_bucket_and_class("", ""),
     ]
 }
@@ -51,7 +51,7 @@ pub(crate) enum LockScope {
 pub(crate) struct LockKey<'o> {
     bucket: &'o str,
     key: &'o [u8],
-    keys: LockScope,
+    scope: LockScope,
     version: Option<&'o VersionId>,
 }
 
@@ -132,22 +132,22 @@ impl LockedState {
 
     /// Returns the locked key for writing.
     pub(crate) fn target<'w>(&'w self, key: &'w [u8]) -> Result<WriteTarget<'w>> {
-        let headless = || MetadataError::Corrupt("a key without a head".to_owned());
+        let missing_head = || MetadataError::Corrupt("a key without a head".to_owned());
         Ok(WriteTarget {
             bucket: &self.bucket,
             key,
-            head: self.head.ok_or_else(headless)?,
+            head: self.head.ok_or_else(missing_head)?,
         })
     }
 }
 
 impl<'o> LockKey<'o> {
     /// Creates a request that locks `key` and reads its current version.
-    pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: LockScope) -> Self {
+    pub(crate) const fn new(bucket: &'o str, key: &'o [u8], scope: LockScope) -> Self {
         Self {
             bucket,
             key,
-            keys,
+            scope,
             version: None,
         }
     }
@@ -199,7 +199,7 @@ impl<'o> LockKey<'o> {
                 )
             };
         }
-        let (sqlite, postgres) = match self.keys {
+        let (sqlite, postgres) = match self.scope {
             LockScope::All => both!(""),
             LockScope::Known => both!(
                 " AND EXISTS (SELECT 1 FROM heads AS known \
@@ -218,7 +218,7 @@ impl<'o> LockKey<'o> {
         // then uses the statement given to `in_sets`, whose parameters are arrays. That one
         // statement handles all three `LockScope` modes (`$5`), so that all keys of the set are locked
         // in one consistent order.
-        Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
+        Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.scope as u32]).in_sets(locked_heads!(
             "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
              OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \
              WHERE known.bucket_id = buckets.bucket_id AND known.key = ($2)[member]) IS NOT NULL)"

@@ -89,11 +89,11 @@ macro_rules! names_regions {
 }
 
 /// Number of bucket columns.
-const BUCKET: usize = 15;
+const BUCKET_COLUMN_COUNT: usize = 15;
 /// Number of version columns.
-const VERSION: usize = 15;
+const VERSION_COLUMN_COUNT: usize = 15;
 /// Number of slice columns.
-const SLICE: usize = 15;
+const SLICE_COLUMN_COUNT: usize = 15;
 
 /// `found!` for a store with several regions. `$with_status` adds the columns that show which
 /// regions have the version.
@@ -130,7 +130,7 @@ pub(crate) struct ReplicationHint(AtomicBool);
 /// The columns that a lookup without a slice reads in addition to the bucket and the version: none,
 /// `names_regions!`, or the replication status.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
+enum ExtraColumns {
     Nothing,
     NamesRegions,
     Status,
@@ -177,7 +177,7 @@ pub(crate) async fn with_slice(
     }
     if with_status {
         found
-            .add_status(tx, &row.without(SLICE), at, detail)
+            .add_status(tx, &row.without(SLICE_COLUMN_COUNT), at, detail)
             .await?;
     }
     Ok(found)
@@ -194,16 +194,18 @@ pub(crate) async fn without_slice(
     hint: &ReplicationHint,
 ) -> Result<PackedLookup> {
     if !tx.has_regions() {
-        return Ok(fetch(tx, bucket, key, selector, Extra::Nothing).await?.0);
+        return Ok(fetch(tx, bucket, key, selector, ExtraColumns::Nothing)
+            .await?
+            .0);
     }
     if detail == Detail::Plain && !hint.0.load(Ordering::Relaxed) {
-        let (found, row) = fetch(tx, bucket, key, selector, Extra::NamesRegions).await?;
+        let (found, row) = fetch(tx, bucket, key, selector, ExtraColumns::NamesRegions).await?;
         if row.optional_text(0)?.is_none() && found.bucket.replication.rules.is_empty() {
             return Ok(found);
         }
         hint.0.store(true, Ordering::Relaxed);
     }
-    let (mut found, row) = fetch(tx, bucket, key, selector, Extra::Status).await?;
+    let (mut found, row) = fetch(tx, bucket, key, selector, ExtraColumns::Status).await?;
     found.add_status(tx, &row, 0, detail).await?;
     Ok(found)
 }
@@ -213,15 +215,15 @@ async fn fetch(
     bucket: &str,
     key: &[u8],
     selector: &VersionSelector,
-    extra: Extra,
+    extra: ExtraColumns,
 ) -> Result<(PackedLookup, Row)> {
     let dialect = tx.dialect();
     macro_rules! of_version {
         ($version:literal) => {
             match extra {
-                Extra::Nothing => select_version_with!($version, ""),
-                Extra::NamesRegions => select_version_with!($version, "", names_regions!()),
-                Extra::Status => dialect.pick(
+                ExtraColumns::Nothing => select_version_with!($version, ""),
+                ExtraColumns::NamesRegions => select_version_with!($version, "", names_regions!()),
+                ExtraColumns::Status => dialect.pick(
                     select_version_with!($version, "", status_columns!(sqlite)),
                     select_version_with!($version, "", status_columns!(postgres)),
                 ),
@@ -243,7 +245,7 @@ impl PackedLookup {
     fn read(mut rows: Vec<Row>, selector: &VersionSelector) -> Result<(Self, Row)> {
         let row = rows.pop().ok_or(MetadataError::NoSuchBucket)?;
         let bucket = buckets::commands::read(&row)?;
-        let row = row.without(BUCKET);
+        let row = row.without(BUCKET_COLUMN_COUNT);
         if row.optional_bytes(0)?.is_none() {
             return Err(selector.not_found());
         }
@@ -254,7 +256,7 @@ impl PackedLookup {
             replication: None,
             durable_in: Vec::new(),
         };
-        Ok((found, row.without(VERSION)))
+        Ok((found, row.without(VERSION_COLUMN_COUNT)))
     }
 
     /// Reads [`status_columns!`] for a read that begins at byte `at`.

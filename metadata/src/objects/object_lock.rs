@@ -196,9 +196,9 @@ impl LockableVersion {
         key: &[u8],
         version: &VersionSelector,
     ) -> Result<Self> {
-        let absent = || version.not_found();
-        let open = LockKey::new(bucket, key, LockScope::Known).of_version(version.exact());
-        let locked = open.run(tx).await?;
+        let not_found = || version.not_found();
+        let lock_request = LockKey::new(bucket, key, LockScope::Known).of_version(version.exact());
+        let locked = lock_request.run(tx).await?;
         match locked.bucket.object_lock {
             BucketLock::On(_) => {}
             BucketLock::Off => return Err(MetadataError::NoObjectLock),
@@ -208,7 +208,7 @@ impl LockableVersion {
         let existing = locked.existing.clone();
         let existing = existing
             .filter(|existing| !existing.is_marker)
-            .ok_or_else(absent)?;
+            .ok_or_else(not_found)?;
         Ok(Self { locked, existing })
     }
 }

@@ -59,8 +59,8 @@ impl Recorded {
     }
 
     /// Fails with `Fenced` unless this transaction inserted the row.
-    pub(crate) fn check(self, changed: &mut Counts) -> Result<()> {
-        match changed.take(self.0) {
+    pub(crate) fn check(self, row_counts: &mut Counts) -> Result<()> {
+        match row_counts.take(self.0) {
             1 => Ok(()),
             _ => Err(MetadataError::Fenced),
         }
@@ -177,18 +177,18 @@ pub(crate) struct PublishChecks<'p> {
 
 impl PublishChecks<'_> {
     /// Fails unless the attempt is recorded and each placement still has its write quorum.
-    pub(crate) async fn check(self, tx: &mut Tx<'_>, changed: &mut Counts) -> Result<()> {
-        if let Err(fenced) = self.fence.check(changed) {
+    pub(crate) async fn check(self, tx: &mut Tx<'_>, row_counts: &mut Counts) -> Result<()> {
+        if let Err(fenced) = self.fence.check(row_counts) {
             if let Some(seal) = self.seal {
                 master_keys::commands::check(tx, seal).await?;
             }
             return Err(fenced);
         }
         if let Some(outcome) = self.outcome {
-            outcome.check(changed)?;
+            outcome.check(row_counts)?;
         }
         for (placed, removed) in self.removed_drives {
-            if !placed.keeps_quorum(changed.take(removed)) {
+            if !placed.keeps_quorum(row_counts.take(removed)) {
                 return Err(MetadataError::DrivesRemoved);
             }
         }
@@ -198,8 +198,9 @@ impl PublishChecks<'_> {
 
 impl<'p> PublishedBlob<'p> {
     fn new(tx: &Tx<'_>, new: &'p NewBlob, owner: Owner<'p>) -> Result<Self> {
-        let own = NewPlacement::new(tx, new.id, &new.placement, &new.debts, &new.strays);
-        let mut placed = vec![own?];
+        let local_placement =
+            NewPlacement::new(tx, new.id, &new.placement, &new.debts, &new.strays);
+        let mut placed = vec![local_placement?];
         for copy in &new.copies {
             let copy = NewPlacement::new(tx, new.id, &copy.placement, &copy.debts, &copy.strays);
             placed.push(copy?);

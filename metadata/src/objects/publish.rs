@@ -95,11 +95,11 @@ impl Apply for PutObject {
         };
         let publish_plan = PublishPlan::new(tx, &self.op, self.blob.as_ref(), owner)?;
         let copy_plan = policies.owed(bucket, &Candidate::new(&self.key, &self.attributes, size));
-        let debts = self
+        let pending_copies = self
             .blob
             .as_ref()
             .map(|blob| copy_plan.new_blob(blob, tx.now_ms()));
-        let debts = debts.unwrap_or_default();
+        let pending_copies = pending_copies.unwrap_or_default();
         let new = NewVersion {
             uid,
             version_id: write::new_version_id(bucket.versioning, &uid),
@@ -110,14 +110,14 @@ impl Apply for PutObject {
             parts: None,
             attributes: &self.attributes,
             lock,
-            has_pending_copies: !debts.is_empty(),
+            has_pending_copies: !pending_copies.is_empty(),
             logged: self.origin.logs(self.event()),
         };
         let mut writes = Writes::new();
         let publish_checks = publish_plan.add_to(&mut writes);
-        writes.extend(debts);
-        let mut changed = write::replace(tx, target, current, &new, writes).await?;
-        publish_checks.check(tx, &mut changed).await?;
+        writes.extend(pending_copies);
+        let mut row_counts = write::replace(tx, target, current, &new, writes).await?;
+        publish_checks.check(tx, &mut row_counts).await?;
         Ok(published(bucket, target.head, new.version_id, &self.etag))
     }
 }
@@ -154,16 +154,16 @@ impl Apply for Staged<PutObject> {
         };
         let publish_plan = PublishPlan::new(tx, &put.op, blob, owner)?;
         let object = Candidate::new(&put.key, &put.attributes, write.size);
-        let early = staging
+        let early_copies = staging
             .policies
             .early_destinations(&staging.bucket, &object);
         let mut writes = Writes::new();
         let publish_checks = publish_plan.add_to(&mut writes);
         if let Some(blob) = blob {
-            writes.extend(early.new_blob(blob, tx.now_ms()));
+            writes.extend(early_copies.new_blob(blob, tx.now_ms()));
         }
-        let (mut changed, staged) = staging.finish(tx, write, writes).await?;
-        publish_checks.check(tx, &mut changed).await?;
+        let (mut row_counts, staged) = staging.finish(tx, write, writes).await?;
+        publish_checks.check(tx, &mut row_counts).await?;
         Ok(staged)
     }
 }
@@ -272,7 +272,7 @@ impl CopyObject {
             has_pending_copies: !copy_plan.to.is_empty(),
             ..NewVersion::copy(bucket, uid, &source_row, &self.origin)
         };
-        let taken = StoredBytes::Version(*source);
+        let source_bytes = StoredBytes::Version(*source);
         let classes = ClassChange::between(&source_row.attributes, &self.attributes);
         let mut writes = Writes::new();
         let sharing = Sharing::add(&mut writes, &self.op, (source, slices), &uid, tx.now_ms());
@@ -280,9 +280,9 @@ impl CopyObject {
         if source_row.bucket != bucket.id {
             writes.push(layout_checks::check_copied(source, bucket));
         }
-        writes.extend(copy_plan.stored(&taken, CopyPriority::Written, tx.now_ms()));
-        let mut changed = write::replace(tx, target, current, &new, writes).await?;
-        sharing.check(&mut changed)?;
+        writes.extend(copy_plan.stored(&source_bytes, CopyPriority::Written, tx.now_ms()));
+        let mut row_counts = write::replace(tx, target, current, &new, writes).await?;
+        sharing.check(&mut row_counts)?;
         Ok(published(
             bucket,
             target.head,
@@ -346,8 +346,8 @@ impl Apply for Staged<CopyObject> {
         if source_row.bucket != staging.bucket.id {
             writes.push(layout_checks::check_copied(source, &staging.bucket));
         }
-        let (mut changed, staged) = staging.finish(tx, write, writes).await?;
-        sharing.check(&mut changed)?;
+        let (mut row_counts, staged) = staging.finish(tx, write, writes).await?;
+        sharing.check(&mut row_counts)?;
         Ok(staged)
     }
 }
@@ -405,9 +405,9 @@ impl Sharing {
     }
 
     /// Fails unless the attempt is recorded and the copy has all slices of its source.
-    pub(crate) fn check(self, changed: &mut Counts) -> Result<()> {
-        self.recorded.check(changed)?;
-        if changed.take(self.slices) != self.expected_slices {
+    pub(crate) fn check(self, row_counts: &mut Counts) -> Result<()> {
+        self.recorded.check(row_counts)?;
+        if row_counts.take(self.slices) != self.expected_slices {
             return Err(MetadataError::SourceChanged);
         }
         Ok(())

@@ -63,9 +63,12 @@ impl Apply for RenameObject {
             [locks::share_blobs_of(&self.source)],
         );
         let mut lock = |key| {
-            let open = LockKey::new(&self.bucket, key, LockScope::All);
-            let current = open.add_to(tx, &mut reads);
-            (current, reads.add(open.of_version(Some(&null)).existing()))
+            let lock_request = LockKey::new(&self.bucket, key, LockScope::All);
+            let current = lock_request.add_to(tx, &mut reads);
+            (
+                current,
+                reads.add(lock_request.of_version(Some(&null)).existing()),
+            )
         };
         let (from, to) = if self.source_key < self.key {
             (lock(&self.source_key), lock(&self.key))
@@ -92,7 +95,11 @@ impl Apply for RenameObject {
             return recorded.check(&mut tx.execute_batch(&writes).await?);
         }
         let expected = [ExpectedObject::Version(self.source), self.destination];
-        if !locked.iter().zip(expected).all(|(key, it)| key.holds(it)) {
+        if !locked
+            .iter()
+            .zip(expected)
+            .all(|(key, it)| key.matches_expected(it))
+        {
             return Err(MetadataError::SourceChanged);
         }
         let (source, slices) = read_source(tx, &self.source, source, slices).await?;
@@ -142,16 +149,21 @@ impl RenameObject {
         let no_attributes = Attributes::default();
         let logged = self.origin.logs(ChangeEvent::Marker);
         let marker = NewVersion::marker(bucket, &no_attributes, logged);
-        let (dating, now) = (LifecycleSchedule::of(tx, bucket).await?, Disposal::Now);
-        let creation = Kind::Write(&renamed, to.before(), &dating);
-        let creation = KeyChange::new(tx, to.target(bucket, &self.key), creation, now)?;
+        let (dating, free_now) = (LifecycleSchedule::of(tx, bucket).await?, Disposal::Now);
+        let creation = Kind::Write(&renamed, to.affected_versions(), &dating);
+        let creation = KeyChange::new(tx, to.target(bucket, &self.key), creation, free_now)?;
         let deletion = match (&from.current, bucket.versioning) {
             (Some(current), Versioning::Unversioned) => {
                 Kind::Remove(current, Bypass::No, self.origin.logs(ChangeEvent::Delete))
             }
-            _ => Kind::Write(&marker, from.before(), &dating),
+            _ => Kind::Write(&marker, from.affected_versions(), &dating),
         };
-        let deletion = KeyChange::new(tx, from.target(bucket, &self.source_key), deletion, now)?;
+        let deletion = KeyChange::new(
+            tx,
+            from.target(bucket, &self.source_key),
+            deletion,
+            free_now,
+        )?;
         quota::check(tx, bucket, creation.growth().plus(deletion.growth())).await?;
         let mut writes = Writes::new();
         let sharing = Sharing::add(
@@ -166,9 +178,9 @@ impl RenameObject {
             writes.push(layout_checks::check_version(&source.uid));
         }
         writes.extend(copy_plan.stored(&bytes, CopyPriority::Written, tx.now_ms()));
-        let mut changed = creation.after(cut).send(tx, writes).await?;
+        let mut row_counts = creation.after(cut).send(tx, writes).await?;
         deletion.after(cut).send(tx, Writes::new()).await?;
-        sharing.check(&mut changed)
+        sharing.check(&mut row_counts)
     }
 }
 
@@ -217,7 +229,7 @@ impl LockedKey {
         })
     }
 
-    fn holds(&self, expected: ExpectedObject) -> bool {
+    fn matches_expected(&self, expected: ExpectedObject) -> bool {
         let object = self.current.as_ref().filter(|it| !it.is_marker);
         match expected {
             ExpectedObject::Any => true,
@@ -234,7 +246,7 @@ impl LockedKey {
         }
     }
 
-    const fn before(&self) -> AffectedVersions<'_> {
+    const fn affected_versions(&self) -> AffectedVersions<'_> {
         AffectedVersions {
             current: self.current.as_ref(),
             null: self.null.as_ref(),

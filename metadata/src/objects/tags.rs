@@ -25,11 +25,13 @@ impl Apply for PutTags {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let absent = || self.version.not_found();
+        let not_found = || self.version.not_found();
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, &self.bucket, None);
-        let open = LockKey::new(&self.bucket, &self.key, LockScope::Known);
-        let key = open.of_version(self.version.exact()).add_to(tx, &mut reads);
+        let lock_request = LockKey::new(&self.bucket, &self.key, LockScope::Known);
+        let key = lock_request
+            .of_version(self.version.exact())
+            .add_to(tx, &mut reads);
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
         let locked = LockedState::read(&mut rows, bucket, key)?;
@@ -38,12 +40,12 @@ impl Apply for PutTags {
         let existing = locked.existing.as_ref();
         let existing = existing
             .filter(|existing| !existing.is_marker)
-            .ok_or_else(absent)?;
+            .ok_or_else(not_found)?;
         let target = locked.target(&self.key)?;
         // This read verifies the row's checksum. A corrupt row must not get a new checksum, which
         // would hide the corruption.
         let version = versions::of_uid(tx, &existing.uid).await?;
-        let version = version.ok_or_else(absent)?;
+        let version = version.ok_or_else(not_found)?;
         let event = if self.tags.is_empty() {
             ChangeEvent::DeleteTags
         } else {

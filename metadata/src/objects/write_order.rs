@@ -69,15 +69,18 @@ impl RequestTimer {
     /// Returns the position in the write order of a command that is queued at `now_ms`.
     pub(crate) fn write_order(&self, now_ms: u64) -> WriteOrder {
         let times = &self.0;
-        let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
-        let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
+        let to_metadata_ms =
+            |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
+        let arrived_ms = *times
+            .arrived_ms
+            .get_or_init(|| to_metadata_ms(times.arrived));
         let waiting_since = *times.waiting_since.lock();
         // The writes of a key are queued in the order in which their bytes became durable, which
         // may differ from the order of their arrival. So a write that has not stalled so far can be
         // overtaken only by requests that arrive after it was queued.
         let since_ms = match waiting_since.elapsed() <= MAX_WAIT {
             true => now_ms,
-            false => date(waiting_since),
+            false => to_metadata_ms(waiting_since),
         };
         WriteOrder {
             arrived_ms,
@@ -140,14 +143,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_short_time_in_a_moving_queue_is_no_wait() {
-        let is_overtaken = async |stalled, queued, by_ms: u64| {
+    async fn queue_time_is_excluded_only_up_to_a_limit() {
+        let is_overtaken = async |stalled, queued, other_arrived_ms: u64| {
             let timer = RequestTimer::new(Instant::now());
             advance(ms(stalled)).await;
             let mut write_order = timer.write_order(stalled);
             advance(ms(queued)).await;
             write_order.exclude_queue_time(ms(queued));
-            write_order.is_overtaken(Some(by_ms))
+            write_order.is_overtaken(Some(other_arrived_ms))
         };
         assert!(!is_overtaken(0, 4000, 4000).await);
         assert!(!is_overtaken(0, 9000, 4000).await);

@@ -154,7 +154,7 @@ mod tests {
         numbers.keep_only(&HashMap::from([(1, drives[0]), (70_000, drives[0])]));
         assert_eq!(numbers.number(drives[0]), Some(1));
         assert_eq!(numbers.number(drives[1]), None);
-        let stranger = DriveNumbers::default();
-        assert_eq!(stranger.unpack(&packed), Err(UnknownNumber(70_000)));
+        let empty_cache = DriveNumbers::default();
+        assert_eq!(empty_cache.unpack(&packed), Err(UnknownNumber(70_000)));
     }
 }

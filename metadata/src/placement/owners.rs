@@ -19,7 +19,10 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Bl
     let mut reads = Reads::new();
     let owners: Vec<_> = blobs.iter().map(|blob| reads.add(of_blob(blob))).collect();
     let mut rows = tx.fetch_batch(&reads).await?;
-    owners.into_iter().map(|of| read(&rows.take(of))).collect()
+    owners
+        .into_iter()
+        .map(|handle| read(&rows.take(handle)))
+        .collect()
 }
 
 /// Selects a blob's owners. Two kinds of owner yield a row without a bucket: an overwritten version

@@ -158,7 +158,7 @@ pub(crate) async fn set_last_generation(
 /// placement. If so, raises `last_generation`, so that only higher generations are allocated from
 /// now on.
 pub(crate) async fn raise_last_generation(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
-    let later = tx
+    let updated_rows = tx
         .execute(
             "UPDATE placements SET last_generation = CASE WHEN last_generation < $3 \
              THEN $3 ELSE last_generation END \
@@ -170,7 +170,7 @@ pub(crate) async fn raise_last_generation(tx: &mut Tx<'_>, fragment: &FragmentId
             ],
         )
         .await?;
-    Ok(later > 0)
+    Ok(updated_rows > 0)
 }
 
 /// Whether a fragment's blob has a placement of a later generation.

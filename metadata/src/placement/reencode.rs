@@ -270,9 +270,9 @@ pub struct JobProgress {
 impl JobProgress {
     /// Adds the progress that another region made concurrently.
     pub(crate) fn add_region(&mut self, region: &Region, other: Self) {
-        let add = |sum: &mut Amount, more: Amount| {
-            sum.blobs += more.blobs;
-            sum.bytes += more.bytes;
+        let add = |sum: &mut Amount, amount_to_add: Amount| {
+            sum.blobs += amount_to_add.blobs;
+            sum.bytes += amount_to_add.bytes;
         };
         for (change, amount) in other.planned {
             add(self.planned.entry(change).or_default(), amount);

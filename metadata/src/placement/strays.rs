@@ -317,7 +317,7 @@ impl<'v> Reservation<'v> {
     }
 }
 
-fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String> {
+fn key_list_on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String> {
     key_list(&fragments.iter().map(|it| (drive, it.clone())).collect())
 }
 
@@ -364,7 +364,10 @@ pub(crate) async fn doom_all(
     fragments: &[FragmentId],
     due: Horizons,
 ) -> Result<BTreeSet<FragmentId>> {
-    let (sql, listed) = (DOOM_ALL.text(tx.dialect()), on_drive(drive, fragments)?);
+    let (sql, listed) = (
+        DOOM_ALL.text(tx.dialect()),
+        key_list_on_drive(drive, fragments)?,
+    );
     let rows = tx
         .fetch(sql, values![&listed, due.any_ms, due.old_copies_ms])
         .await?;
@@ -383,7 +386,10 @@ pub(crate) async fn doomed_among(
     drive: u32,
     fragments: &[FragmentId],
 ) -> Result<Vec<FragmentId>> {
-    let (sql, listed) = (DOOMED.text(tx.dialect()), on_drive(drive, fragments)?);
+    let (sql, listed) = (
+        DOOMED.text(tx.dialect()),
+        key_list_on_drive(drive, fragments)?,
+    );
     let rows = tx.fetch(sql, values![&listed]).await?;
     rows.iter().map(read_fragment).collect()
 }
@@ -401,7 +407,7 @@ pub(crate) async fn forget_deleted(
 ) -> Result<()> {
     let (sql, listed) = (
         FORGET_DELETED.text(tx.dialect()),
-        on_drive(drive, fragments)?,
+        key_list_on_drive(drive, fragments)?,
     );
     tx.execute(sql, values![&listed]).await.map(drop)
 }
@@ -509,7 +515,7 @@ pub(crate) async fn due_page(
 /// `limit` rows.
 pub(crate) async fn old_copies(tx: &mut Tx<'_>, limit: u64) -> Result<Vec<(u32, OldCopies)>> {
     let drives = drives(tx).await?;
-    let Some(share) = limit.checked_div(drives.len() as u64) else {
+    let Some(rows_per_drive) = limit.checked_div(drives.len() as u64) else {
         return Ok(Vec::new());
     };
     let (mut reads, mut counts) = (Reads::new(), Vec::new());
@@ -518,7 +524,7 @@ pub(crate) async fn old_copies(tx: &mut Tx<'_>, limit: u64) -> Result<Vec<(u32, 
             "SELECT COUNT(old_copy_bytes), CAST(COALESCE(SUM(old_copy_bytes), 0) AS BIGINT), COUNT(*) \
              FROM (SELECT old_copy_bytes FROM strays WHERE drive_number = $1 \
              ORDER BY drive_number, blob_id LIMIT $2) AS front",
-            values![drive, share + 1],
+            values![drive, rows_per_drive + 1],
         );
         counts.push((drive, reads.add(count)));
     }
@@ -528,7 +534,7 @@ pub(crate) async fn old_copies(tx: &mut Tx<'_>, limit: u64) -> Result<Vec<(u32, 
             let copies = OldCopies {
                 fragments: row.number(0)?,
                 bytes: row.number(1)?,
-                is_partial: row.number(2)? > share,
+                is_partial: row.number(2)? > rows_per_drive,
             };
             all.push((drive, copies));
         }

@@ -51,8 +51,11 @@ pub struct Rows(Arc<[AtomicU64; 2]>);
 impl Rows {
     /// Returns the number of copied rows and the total. Both are 0 until the rows are counted.
     pub fn read(&self) -> (u64, u64) {
-        let [copied, all] = &*self.0;
-        (copied.load(Ordering::Relaxed), all.load(Ordering::Relaxed))
+        let [copied, total] = &*self.0;
+        (
+            copied.load(Ordering::Relaxed),
+            total.load(Ordering::Relaxed),
+        )
     }
 }
 
@@ -154,7 +157,7 @@ pub fn into_postgres<'a>(
         schema::migrate_postgres(&mut connection).await?;
         let (image, chunks) = read(from, transfer).await?;
         let header = image.header();
-        let ours = CopyMarker {
+        let marker = CopyMarker {
             cluster: transfer.cluster,
             epoch: header.epoch,
             group: header.group,
@@ -163,13 +166,13 @@ pub fn into_postgres<'a>(
         let mut transaction = connection
             .begin_with("BEGIN ISOLATION LEVEL READ COMMITTED")
             .await?;
-        clear_older_copy(&mut transaction, ours).await?;
+        clear_older_copy(&mut transaction, marker).await?;
         let target = Target::Postgres(&mut transaction);
         let info = match load_counting(image, target, transfer.copied()).await {
             Ok(info) => info,
             Err(error) => return Err(chunks.reason(error).await.into()),
         };
-        for (name, value) in [("cluster_epoch", epoch.to_string()), (COPY, ours.text())] {
+        for (name, value) in [("cluster_epoch", epoch.to_string()), (COPY, marker.text())] {
             sqlx::query(UPSERT_META)
                 .bind(name)
                 .bind(value)
@@ -264,9 +267,9 @@ async fn read(
     from: &Metadata,
     transfer: &Transfer,
 ) -> Result<(ImageReader, ImageProducer), TransferError> {
-    let [copied, all] = &*transfer.rows.0;
+    let [copied, total] = &*transfer.rows.0;
     copied.store(0, Ordering::Relaxed);
-    all.store(from.count_rows().await?, Ordering::Relaxed);
+    total.store(from.count_rows().await?, Ordering::Relaxed);
     let (chunks, bytes) = ImageProducer::of(from.image(Some(transfer.cluster), None).await?);
     let image = tokio::task::spawn_blocking(move || ImageReader::new(Box::new(bytes)));
     match image.await.map_err(io::Error::other)? {
@@ -283,7 +286,7 @@ pub(crate) const IS_USED: &str = "SELECT EXISTS (SELECT 1 FROM settings) OR EXIS
 /// content.
 async fn clear_older_copy(
     connection: &mut PgConnection,
-    ours: CopyMarker,
+    new_marker: CopyMarker,
 ) -> Result<(), TransferError> {
     let is_used: bool = sqlx::query_scalar(IS_USED)
         .fetch_one(&mut *connection)
@@ -296,7 +299,7 @@ async fn clear_older_copy(
         .fetch_optional(&mut *connection)
         .await?;
     let copy = copy.and_then(|text| CopyMarker::parse(&text));
-    if !copy.is_some_and(|copy| copy.may_be_replaced_by(ours)) {
+    if !copy.is_some_and(|copy| copy.may_be_replaced_by(new_marker)) {
         return Err(TransferError::NotEmpty);
     }
     let tables = schema_of_postgres(connection).await?.tables.into_iter();
@@ -353,12 +356,16 @@ pub fn set_aside<'a>(
             number += 1;
             name = format!("holdfast_left_{theirs}_{number}");
         }
-        let make = AssertSqlSafe(format!("CREATE SCHEMA {name}"));
-        sqlx::raw_sql(make).execute(&mut *transaction).await?;
+        let create_schema = AssertSqlSafe(format!("CREATE SCHEMA {name}"));
+        sqlx::raw_sql(create_schema)
+            .execute(&mut *transaction)
+            .await?;
         // Otherwise a change of these tables would enter the journal of the next store in this
         // database.
-        let triggers = "DROP FUNCTION IF EXISTS holdfast_journal_row CASCADE";
-        sqlx::raw_sql(triggers).execute(&mut *transaction).await?;
+        let drop_triggers = "DROP FUNCTION IF EXISTS holdfast_journal_row CASCADE";
+        sqlx::raw_sql(drop_triggers)
+            .execute(&mut *transaction)
+            .await?;
         let schema = schema_of_postgres(&mut transaction).await?;
         for table in schema.with_derived() {
             let sql = format!("ALTER TABLE \"{table}\" SET SCHEMA {name}");

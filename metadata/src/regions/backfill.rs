@@ -54,7 +54,7 @@ pub(crate) async fn restart_for_bucket(tx: &mut Tx<'_>, bucket: &str) -> Result<
 /// earlier call the transaction id that they wait for.
 pub(crate) async fn register_scans(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
     // SQLite has a single writer, so no other transaction is running.
-    let number = tx.dialect().pick(
+    let assign_ids = tx.dialect().pick(
         "UPDATE region_searches SET begins_after = 0 \
          WHERE region = $1 AND (begins_after IS NULL OR begins_after > 0)",
         // Also replace an id that is above all current ids. It came from another PostgreSQL server,
@@ -65,7 +65,7 @@ pub(crate) async fn register_scans(tx: &mut Tx<'_>, region: &Region) -> Result<(
             " AS next) AS now WHERE region = $1 AND (begins_after IS NULL OR begins_after > now.next)"
         ),
     );
-    tx.execute(number, values![region.as_str()]).await?;
+    tx.execute(assign_ids, values![region.as_str()]).await?;
     macro_rules! new {
         ($begins_after:literal) => {
             concat!(
@@ -79,8 +79,8 @@ pub(crate) async fn register_scans(tx: &mut Tx<'_>, region: &Region) -> Result<(
         };
     }
     let new = tx.dialect().pick(new!("0"), new!("CAST(NULL AS BIGINT)"));
-    let nothing: &[u8] = &[];
-    tx.execute(new, values![region.as_str(), nothing]).await?;
+    let empty_key: &[u8] = &[];
+    tx.execute(new, values![region.as_str(), empty_key]).await?;
     Ok(())
 }
 
@@ -197,7 +197,7 @@ async fn queue_copies(
     policies: &Policies,
     page: &[Row],
 ) -> Result<u64> {
-    let (mut debts, mut found_classes, mut found_bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let (mut copies, mut found_classes, mut found_bytes) = (Vec::new(), BTreeSet::new(), 0);
     for row in page {
         let (key, lacking_bytes) = (row.bytes(0)?, row.number(6)?);
         // One corrupt row must not stop the scan. `verify` reports it.
@@ -208,13 +208,13 @@ async fn queue_copies(
         copy_plan.to.retain(|to| to.region == *region);
         if lacking_bytes > 0 && !copy_plan.to.is_empty() {
             found_bytes += lacking_bytes;
-            debts.push((copy_plan, StoredBytes::Version(row.uuid(2)?)));
+            copies.push((copy_plan, StoredBytes::Version(row.uuid(2)?)));
         }
     }
     for class in &found_classes {
         tx.execute_statement(&classes::record(bucket.id, class))
             .await?;
     }
-    copying::table::queue_all(tx, &debts, CopyPriority::Older).await?;
+    copying::table::queue_all(tx, &copies, CopyPriority::Older).await?;
     Ok(found_bytes)
 }

@@ -25,8 +25,8 @@ impl BandwidthLimit {
         limits: impl IntoIterator<Item = &'l Self>,
         at_ms: u64,
     ) -> Option<&'l Self> {
-        let open = limits.into_iter().filter(|it| it.during.contains(at_ms));
-        open.min_by_key(|it| (it.during == DailyWindow::ALL_DAY, it.bytes_per_second))
+        let active = limits.into_iter().filter(|it| it.during.contains(at_ms));
+        active.min_by_key(|it| (it.during == DailyWindow::ALL_DAY, it.bytes_per_second))
     }
 }
 
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_is_read_as_people_write_it() {
+    fn daily_windows_are_parsed_and_formatted() {
         for (text, shown) in [
             ("8-18", "08:00-18:00"),
             ("22:30 - 6:00", "22:30-06:00"),

@@ -73,7 +73,7 @@ pub async fn queue_awaited_copies(
     bucket: BucketId,
     requirements: &[CommitRequirement],
 ) -> Result<()> {
-    let debt = |requirement: &CommitRequirement| {
+    let to_copy = |requirement: &CommitRequirement| {
         let plan = CopyPlan {
             bucket,
             policy: requirement.policy.clone(),
@@ -82,8 +82,8 @@ pub async fn queue_awaited_copies(
         };
         (plan, requirement.bytes)
     };
-    let debts: Vec<_> = requirements.iter().map(debt).collect();
-    copying::table::queue_all(tx, &debts, CopyPriority::Awaited).await
+    let copies: Vec<_> = requirements.iter().map(to_copy).collect();
+    copying::table::queue_all(tx, &copies, CopyPriority::Awaited).await
 }
 
 /// Cancels a blob's pending copy to this region if the region no longer needs the blob, already has

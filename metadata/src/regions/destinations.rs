@@ -85,12 +85,12 @@ pub fn destinations<'p>(
                 .or_insert(rule.objective_seconds);
         }
     }
-    let selects = |policy: &&Policy| {
+    let passes_filters = |policy: &&Policy| {
         policy.filters.is_empty() || policy.filters.iter().any(|it| matches_filter(it, object))
     };
-    for policy in policies.into_iter().filter(selects) {
-        for named in &policy.regions {
-            let objective = objectives.entry(&named.region).or_default();
+    for policy in policies.into_iter().filter(passes_filters) {
+        for policy_region in &policy.regions {
+            let objective = objectives.entry(&policy_region.region).or_default();
             *objective = [*objective, policy.objective_seconds]
                 .into_iter()
                 .flatten()

@@ -269,7 +269,7 @@ pub(crate) async fn transfer_backlog_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<
         return Ok(());
     }
     /// Whether the row `heir` (a later version of the key) has a pending copy to the same region as
-    /// the row `debt` (the fallback's pending copies to one region).
+    /// the row `pending` (the fallback's pending copies to one region).
     macro_rules! is_pending_too {
         () => {
             "EXISTS (SELECT 1 FROM slices \
@@ -279,7 +279,7 @@ pub(crate) async fn transfer_backlog_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<
     }
     // One row for each region that lacks the fallback: the version that inherits its age (the
     // heir), the region, the bucket, and the age and deadline.
-    let debts = tx
+    let pending_by_region = tx
         .fetch(
             concat!(
                 "SELECT COALESCE((SELECT CASE WHEN ",
@@ -312,11 +312,11 @@ pub(crate) async fn transfer_backlog_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<
              AND region = $2 AND bucket_id = $3"
         };
     }
-    for debt in debts {
-        let Some(heir) = debt.optional_uuid(0)?.filter(|heir| heir != uid) else {
+    for pending in pending_by_region {
+        let Some(heir) = pending.optional_uuid(0)?.filter(|heir| heir != uid) else {
             continue;
         };
-        let (region, bucket) = (debt.text(1)?, debt.signed(2)?);
+        let (region, bucket) = (pending.text(1)?, pending.signed(2)?);
         // Lock the rows in blob order, as the commit of a batch of copies does, to avoid deadlocks.
         let lock = concat!(
             "SELECT 1 FROM owed_copies",
@@ -324,7 +324,7 @@ pub(crate) async fn transfer_backlog_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<
             " ORDER BY blob_id FOR UPDATE"
         );
         tx.fetch(lock, values![&heir, &region, bucket]).await?;
-        let (since_ms, due_ms) = (debt.number(3)?, debt.optional_number(4)?);
+        let (since_ms, due_ms) = (pending.number(3)?, pending.optional_number(4)?);
         tx.execute(
             concat!(
                 "UPDATE owed_copies SET since_ms = CASE WHEN $4 < since_ms THEN $4 ELSE since_ms END, \

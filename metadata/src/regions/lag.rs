@@ -88,7 +88,7 @@ pub async fn count_lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
 fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<Lag>> {
     let mut lags = BTreeMap::new();
     for pending in pending {
-        let [waited_for, written, older] = pending.queues;
+        let [awaited, written, older] = pending.queues;
         let queues = || pending.queues.iter();
         let due_ms = queues().filter_map(|queue| queue.due_ms).min();
         let lag = Lag {
@@ -97,7 +97,7 @@ fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<La
             blobs: queues().map(|queue| queue.blobs).sum(),
             bytes: queues().map(|queue| queue.bytes).sum(),
             older: older.blobs,
-            oldest_ms: earlier(waited_for.since_ms, written.since_ms),
+            oldest_ms: earlier(awaited.since_ms, written.since_ms),
             overdue_since_ms: due_ms.filter(|due| *due < now_ms),
             backfill: backfill(older.bytes, &pending.backfill_row, now_ms)?,
             is_estimate: queues().any(|queue| queue.is_estimate),
@@ -134,10 +134,10 @@ async fn all_buckets_as_unscanned(
     regions: &BTreeSet<Region>,
 ) -> Result<Vec<PendingBackfill>> {
     let sql = "SELECT name FROM buckets ORDER BY name";
-    let (rows, mut all) = (tx.fetch(sql, values![]).await?, Vec::new());
+    let (rows, mut backfills) = (tx.fetch(sql, values![]).await?, Vec::new());
     for region in regions {
         for row in &rows {
-            all.push(PendingBackfill {
+            backfills.push(PendingBackfill {
                 region: region.clone(),
                 bucket: row.text(0)?,
                 versions: 0,
@@ -145,7 +145,7 @@ async fn all_buckets_as_unscanned(
             });
         }
     }
-    Ok(all)
+    Ok(backfills)
 }
 
 /// Estimates the progress of a backfill. `backfill_row` is [`Pending::backfill_row`].
@@ -221,14 +221,14 @@ async fn missed(
 /// Returns the buckets with an unfinished backfill scan for a region that a policy or their own
 /// rules name.
 async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<PendingBackfill>> {
-    let (policies, with_rules) = (
+    let (policies, buckets_with_rules) = (
         Policies::fetch(tx).await?,
         buckets::queries::buckets_with_replication(tx).await?,
     );
-    let by_policies = policies.regions();
-    let mut by_rules = BTreeSet::new();
-    for bucket in with_rules.iter().filter(|_| tx.has_regions()) {
-        by_rules.extend(
+    let policy_regions = policies.regions();
+    let mut rule_destinations = BTreeSet::new();
+    for bucket in buckets_with_rules.iter().filter(|_| tx.has_regions()) {
+        rule_destinations.extend(
             bucket
                 .replication
                 .rules
@@ -236,8 +236,8 @@ async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<PendingBackfill>> {
                 .map(|rule| (&rule.region, &bucket.name)),
         );
     }
-    let mut regions = by_policies.clone();
-    regions.extend(by_rules.iter().map(|(region, _)| *region));
+    let mut regions = policy_regions.clone();
+    regions.extend(rule_destinations.iter().map(|(region, _)| *region));
     let mut unsearched = Vec::new();
     for region in regions {
         let rows = tx
@@ -251,7 +251,7 @@ async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<PendingBackfill>> {
             .await?;
         for row in rows {
             let (bucket, versions) = (row.text(0)?, row.number(1)?);
-            if by_policies.contains(region) || by_rules.contains(&(region, &bucket)) {
+            if policy_regions.contains(region) || rule_destinations.contains(&(region, &bucket)) {
                 unsearched.push(PendingBackfill {
                     region: region.clone(),
                     bucket,

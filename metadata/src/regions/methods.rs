@@ -38,7 +38,7 @@ impl Metadata {
         self.named(|numbers| {
             packed
                 .iter()
-                .map(|fallback| unpack_blob(numbers, fallback))
+                .map(|placement| unpack_blob(numbers, placement))
                 .collect()
         })
         .await
@@ -90,12 +90,12 @@ impl Metadata {
         if after.is_none() {
             run_command!(self, wait_for_placement_writers())?;
         }
-        let unfinished = forgetting_setting(&region);
-        let forgotten = run_command!(self, forget_region(region, after))?;
-        if forgotten.next.is_none() {
-            self.put_setting(&unfinished, "").await?;
+        let in_progress_setting = forgetting_setting(&region);
+        let progress = run_command!(self, forget_region(region, after))?;
+        if progress.next.is_none() {
+            self.put_setting(&in_progress_setting, "").await?;
         }
-        Ok(forgotten)
+        Ok(progress)
     }
 
     /// Whether giving up the region has begun ([`Self::mark_forgotten`]), and
@@ -174,7 +174,9 @@ impl Metadata {
                 .push(fallback);
         }
         stream::iter(by_key.into_values().map(Ok))
-            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_sequentially(of_key))
+            .try_for_each_concurrent(REVIEWS_AT_ONCE, |key_fallbacks| {
+                self.review_sequentially(key_fallbacks)
+            })
             .await?;
         Ok(reviewed)
     }

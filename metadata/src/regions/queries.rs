@@ -81,7 +81,7 @@ pub async fn unmet_requirements(
     tx: &mut Tx<'_>,
     requirements: Vec<CommitRequirement>,
 ) -> Result<Vec<CommitRequirement>> {
-    let names: Vec<String> = requirements
+    let region_lists: Vec<String> = requirements
         .iter()
         .map(|it| copying::table::names(&it.regions))
         .collect();
@@ -91,8 +91,8 @@ pub async fn unmet_requirements(
     let mut reads = Reads::new();
     let checks: Vec<_> = requirements
         .iter()
-        .zip(&names)
-        .map(|(it, names)| (it, reads.add(lacking(it, names))))
+        .zip(&region_lists)
+        .map(|(it, region_lists)| (it, reads.add(lacking(it, region_lists))))
         .collect();
     let mut rows = tx.fetch_batch(&reads).await?;
     let mut unmet = Vec::new();
@@ -212,7 +212,7 @@ pub async fn pending_versions(
         is_first_lacking!(),
         " ORDER BY owed_copies.blob_id, versions.uid LIMIT $4"
     );
-    let damaged = concat!(
+    let damaged_sql = concat!(
         "SELECT hurt.blob_id, versions.uid, buckets.name, versions.key, \
          versions.version_id, versions.size, hurt.since_ms, versions.is_current \
          FROM (SELECT blob_id, MAX(created_ms) AS since_ms FROM debts \
@@ -231,23 +231,29 @@ pub async fn pending_versions(
     let rows = tx
         .fetch(pending_sql, values![in_region.as_str(), blob, uid, limit])
         .await?;
-    let mut found = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
+    let mut versions = rows
+        .iter()
+        .map(read_pending_version)
+        .collect::<Result<Vec<_>, _>>()?;
     // If the page is full, damaged blobs after its last blob can't belong on it.
-    let end = found.last().filter(|_| found.len() == limit);
+    let end = versions.last().filter(|_| versions.len() == limit);
     let end = end.map_or(BlobId::from_bytes([0xFF; 16]), |last| last.place.0);
     for row in tx
-        .fetch(damaged, values![in_region.as_str(), blob, uid, limit, &end])
+        .fetch(
+            damaged_sql,
+            values![in_region.as_str(), blob, uid, limit, &end],
+        )
         .await?
     {
-        found.push(listed(&row)?);
+        versions.push(read_pending_version(&row)?);
     }
-    found.sort_by_key(|version| version.place);
-    found.dedup_by_key(|version| version.place);
-    found.truncate(limit);
-    Ok(found)
+    versions.sort_by_key(|version| version.place);
+    versions.dedup_by_key(|version| version.place);
+    versions.truncate(limit);
+    Ok(versions)
 }
 
-fn listed(row: &Row) -> Result<PendingVersion> {
+fn read_pending_version(row: &Row) -> Result<PendingVersion> {
     Ok(PendingVersion {
         place: (row.blob(0)?, row.uuid(1)?),
         bucket: row.text(2)?,
@@ -294,7 +300,10 @@ pub async fn lost_versions(
             values![blob, uid, limit],
         )
         .await?;
-    let mut lost = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
+    let mut lost = rows
+        .iter()
+        .map(read_pending_version)
+        .collect::<Result<Vec<_>, _>>()?;
     let (cuts, mut lookups) = (FirstCuts::read(tx).await?, Vec::new());
     for (version, row) in lost.iter().zip(&rows).filter(|it| it.0.is_current) {
         lookups.push(cuts.lookup(BucketId(row.signed(8)?), version.key.clone()));

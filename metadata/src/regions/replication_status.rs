@@ -59,12 +59,12 @@ pub(crate) async fn read(
     let policies: [Option<Policy>; 2] = [row.optional_json(0)?, row.optional_json(3)?];
     let durable_in = durable_in(row)?;
     let object = Candidate::new(&version.key, &version.attributes, version.size);
-    let wanted = destinations(
+    let targets = destinations(
         policies.iter().flatten(),
         bucket,
         &object.written_at(version.last_modified_ms),
     );
-    if wanted.is_empty() {
+    if targets.is_empty() {
         return Ok(None);
     }
     if durable_in.is_empty()
@@ -74,7 +74,7 @@ pub(crate) async fn read(
         return Ok(Some(Replication::Failed));
     }
     let mut has_arrived =
-        version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));
+        version.size == 0 || targets.iter().all(|to| durable_in.contains(&to.region));
     if has_arrived && let Some(group) = row.optional_uuid(2)? {
         has_arrived = !groups::table::has_pending_copies(tx, bucket.id, &group).await?;
     }

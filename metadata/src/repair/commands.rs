@@ -90,11 +90,11 @@ struct Change {
 /// Like `settle_debts`, for several blobs in one transaction. The results are in the same
 /// order.
 #[command(keeps_settings)]
-pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
-    let blobs: Vec<BlobId> = all.iter().map(|it| it.blob).collect();
+pub async fn settle_all(tx: &mut Tx<'_>, requests: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
+    let blobs: Vec<BlobId> = requests.iter().map(|it| it.blob).collect();
     let mut locked = placements::lock_all(tx, blobs.clone()).await?;
-    let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(all.len()));
-    for request in &all {
+    let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(requests.len()));
+    for request in &requests {
         if locked
             .drives(request.blob, &request.region, request.generation)
             .is_none()
@@ -138,7 +138,7 @@ pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Se
 async fn decide(tx: &mut Tx<'_>, locked: &LockedPlacements, changes: &mut [Change]) -> Result<()> {
     let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
     let removed = drives::commands::removed_among(tx, targets).await?;
-    let (mut fragments, mut filled, mut moves) =
+    let (mut changed_fragments, mut used_targets, mut moves) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for change in changes.iter_mut() {
         let (id, to) = (&change.fragment, change.to);
@@ -147,8 +147,8 @@ async fn decide(tx: &mut Tx<'_>, locked: &LockedPlacements, changes: &mut [Chang
         change.is_accepted = !removed.contains(&to)
             && number_at(drives, id.index) == Some(change.from)
             && (to == change.from || numbers(drives).all(|(_, taken)| taken != to))
-            && filled.insert((id.blob, id.region.clone(), id.generation, to))
-            && fragments.insert(id.clone());
+            && used_targets.insert((id.blob, id.region.clone(), id.generation, to))
+            && changed_fragments.insert(id.clone());
         if change.is_accepted && to != change.from {
             moves.insert((to, id.clone()));
         }

@@ -35,8 +35,8 @@ impl Share {
     /// Whether a blob is selected. A larger share selects every blob that a smaller share does.
     pub fn has(self, blob: &BlobId) -> bool {
         let bytes = blob.as_bytes();
-        let chance = u32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
-        (u64::from(chance) * u64::from(Self::ALL.0)) >> 32 < u64::from(self.0)
+        let random_bits = u32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
+        (u64::from(random_bits) * u64::from(Self::ALL.0)) >> 32 < u64::from(self.0)
     }
 }
 
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn about_so_many_are_chosen_and_a_larger_share_has_them_too() {
+    fn share_selects_its_fraction_and_includes_smaller_shares() {
         let blobs: Vec<BlobId> = (0..20_000).map(|_| BlobId::generate()).collect();
         let count = |share: Share| blobs.iter().filter(|blob| share.has(blob)).count();
         assert_eq!(count(Share::NONE), 0);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_written_as_people_write_it() {
+    fn share_converts_to_and_from_a_fraction() {
         assert_eq!(Share::try_from(0.01).unwrap(), Share::PERCENT);
         assert_eq!(f64::from(Share::PERCENT), 0.01);
         for wrong in [-0.1, 1.5, f64::NAN] {
@@ -134,9 +134,9 @@ mod tests {
     }
 
     #[test]
-    fn there_are_three_looks() {
+    fn default_rule_has_three_read_backs() {
         let rule = SampleRule::default();
-        let looks: Vec<_> = (0..5).filter_map(|stage| rule.after(stage)).collect();
-        assert_eq!(looks, [60, 3600, 86_400].map(Duration::from_secs));
+        let delays: Vec<_> = (0..5).filter_map(|stage| rule.after(stage)).collect();
+        assert_eq!(delays, [60, 3600, 86_400].map(Duration::from_secs));
     }
 }

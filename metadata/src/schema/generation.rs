@@ -41,12 +41,12 @@ const POSTGRES_FUNCTION: &str = "\
 pub(super) fn statements(dialect: Dialect) -> String {
     // On SQLite the first token is fixed. A replay of the metadata journal runs this migration
     // again, and must produce the same rows.
-    let first = dialect.pick(
+    let initial_token = dialect.pick(
         "'00000000000000000000000000000000'",
         "replace(CAST(gen_random_uuid() AS TEXT), '-', '')",
     );
     let mut statements = vec![format!(
-        "INSERT INTO meta (name, value) VALUES ('context_generation', {first}), ('iam_version', 'first') \
+        "INSERT INTO meta (name, value) VALUES ('context_generation', {initial_token}), ('iam_version', 'first') \
          ON CONFLICT (name) DO NOTHING"
     )];
     match dialect {

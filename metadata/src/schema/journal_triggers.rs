@@ -86,9 +86,9 @@ fn triggers(table: &str) -> String {
             "CREATE TRIGGER journal_{name} AFTER {events} ON {table} FOR EACH {each} EXECUTE FUNCTION holdfast_journal_row()"
         )
     };
-    let mut all = vec![trigger("truncate", "TRUNCATE", "STATEMENT")];
+    let mut statements = vec![trigger("truncate", "TRUNCATE", "STATEMENT")];
     match WATCHED_COLUMNS.iter().find(|it| it.0 == table) {
-        Some((_, column)) => all.extend([
+        Some((_, column)) => statements.extend([
             trigger("row", "INSERT OR DELETE", "ROW"),
             trigger(
                 "update",
@@ -96,7 +96,7 @@ fn triggers(table: &str) -> String {
                 &format!("ROW WHEN (OLD.{column} <> NEW.{column})"),
             ),
         ]),
-        None => all.push(trigger("row", "INSERT OR UPDATE OR DELETE", "ROW")),
+        None => statements.push(trigger("row", "INSERT OR UPDATE OR DELETE", "ROW")),
     }
-    all.join(";\n")
+    statements.join(";\n")
 }

@@ -286,12 +286,12 @@ async fn begin_migration(connection: &mut sqlx::PgConnection) -> Result<(), Open
         sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
             .execute(&mut *connection)
             .await?;
-        let is_free = vacuum::block_vacuums(connection, from).await;
-        if matches!(is_free, Ok(true)) {
+        let has_locks = vacuum::block_vacuums(connection, from).await;
+        if matches!(has_locks, Ok(true)) {
             return Ok(());
         }
         sqlx::raw_sql("ROLLBACK").execute(&mut *connection).await?;
-        is_free?;
+        has_locks?;
         let message = vacuum::describe_wait(connection, from).await?;
         if message != logged {
             tracing::warn!("{message}");
@@ -370,7 +370,7 @@ macro_rules! migrate_within {
                     (own_tables::TABLES_ROW, own_tables::record(step.version)),
                     (
                         "oldest_binary",
-                        newer(found_oldest, step.oldest_binary).to_owned(),
+                        newer_release(found_oldest, step.oldest_binary).to_owned(),
                     ),
                 ] {
                     sqlx::query(
@@ -528,10 +528,10 @@ fn check(
 
 /// Returns the oldest allowed binary after a step. A finished upgrade may require a newer binary
 /// than the schema does.
-fn newer<'o>(found: Option<&'o str>, by_step: &'o str) -> &'o str {
+fn newer_release<'o>(found: Option<&'o str>, required_by_step: &'o str) -> &'o str {
     found
-        .filter(|found| at_least(found, by_step))
-        .unwrap_or(by_step)
+        .filter(|found| at_least(found, required_by_step))
+        .unwrap_or(required_by_step)
 }
 
 #[cfg(test)]
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_that_older_processes_live_through_only_add() {
+    fn additive_steps_contain_only_additive_statements() {
         for step in STEPS.iter().filter(|step| step.only_adds) {
             let lines = step.sql.lines().filter(|line| !line.starts_with("--"));
             let sql = lines.collect::<Vec<_>>().join(" ");
@@ -562,7 +562,7 @@ mod tests {
                     !statement.contains("NOT NULL") || statement.contains(" DEFAULT ");
                 // An index or an insert is allowed if the table is small or is created by the same
                 // step.
-                let fills_new = ["CREATE INDEX", "INSERT INTO"]
+                let targets_small_or_new_table = ["CREATE INDEX", "INSERT INTO"]
                     .iter()
                     .any(|start| statement.starts_with(start))
                     && statement
@@ -577,7 +577,7 @@ mod tests {
                     statement.starts_with("CREATE TABLE")
                         || ["{GENERATION}", "{INDEX_TRIGGERS}", "{REFUSE_OLDER}"]
                             .contains(&statement)
-                        || fills_new
+                        || targets_small_or_new_table
                         || adds_column && is_optional,
                     "{}: {statement}",
                     step.version
@@ -587,10 +587,10 @@ mod tests {
     }
 
     #[test]
-    fn a_step_lets_no_binary_in_that_was_refused_before() {
-        assert_eq!(newer(None, "0.2.0"), "0.2.0");
-        assert_eq!(newer(Some("0.1.0"), "0.2.0"), "0.2.0");
-        assert_eq!(newer(Some("0.3.0"), "0.2.0"), "0.3.0");
+    fn step_never_lowers_the_oldest_allowed_binary() {
+        assert_eq!(newer_release(None, "0.2.0"), "0.2.0");
+        assert_eq!(newer_release(Some("0.1.0"), "0.2.0"), "0.2.0");
+        assert_eq!(newer_release(Some("0.3.0"), "0.2.0"), "0.3.0");
     }
 
     #[test]

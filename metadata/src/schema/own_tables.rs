@@ -64,7 +64,7 @@ mod tests {
 
     /// A table that a step creates with different SQL syntax would be missing from backups.
     #[tokio::test]
-    async fn the_list_is_what_each_step_leaves_in_a_database() {
+    async fn table_list_matches_the_database_after_each_step() {
         let mut connection = sqlx::SqliteConnection::connect("sqlite::memory:")
             .await
             .unwrap();

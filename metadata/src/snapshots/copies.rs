@@ -91,8 +91,8 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Cop
                AND cut = (SELECT MIN(cut) FROM snapshot_copies AS oldest WHERE oldest.bucket_id = $1 \
                AND oldest.region = copies.region AND oldest.complete_ms IS NULL) \
                ORDER BY CASE WHEN due_ms > $2 THEN 0 ELSE due_ms END LIMIT 1";
-    let far_ms = tx.now_ms() + 2 * RETRY_MS;
-    let Some(row) = tx.fetch_one(sql, values![bucket.0, far_ms]).await? else {
+    let max_due_ms = tx.now_ms() + 2 * RETRY_MS;
+    let Some(row) = tx.fetch_one(sql, values![bucket.0, max_due_ms]).await? else {
         return Ok(None);
     };
     let mut step = CopyStep {
@@ -205,7 +205,7 @@ pub(super) async fn queue(
     if objects.is_empty() {
         return Ok(());
     }
-    let (policies, mut debts) = (Policies::fetch(tx).await?, Vec::new());
+    let (policies, mut copies) = (Policies::fetch(tx).await?, Vec::new());
     for object in objects {
         let mut copy_plan = policies.owed(
             bucket,
@@ -215,9 +215,9 @@ pub(super) async fn queue(
             region: region.clone(),
             objective_seconds: None,
         }];
-        debts.push((copy_plan, StoredBytes::Version(object.uid)));
+        copies.push((copy_plan, StoredBytes::Version(object.uid)));
     }
-    copying::table::queue_all(tx, &debts, CopyPriority::Older).await
+    copying::table::queue_all(tx, &copies, CopyPriority::Older).await
 }
 
 #[boxed]

@@ -264,8 +264,8 @@ pub(crate) async fn end_fork(tx: &mut Tx<'_>, name: String, state: ForkState) ->
 }
 
 /// Ends the fork's dependency on its base. The caller holds the fork's lock exclusively.
-async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, after: BaseMode) -> Result<()> {
-    let state = match after {
+async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, new_mode: BaseMode) -> Result<()> {
+    let state = match new_mode {
         BaseMode::DeletingFork => "deleting",
         _ => "detached",
     };
@@ -278,7 +278,7 @@ async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, after: BaseMode) -> Result
     let sql =
         "UPDATE forks SET state = $2, base_bucket_id = NULL, base_cut = NULL WHERE bucket_id = $1";
     tx.execute(sql, values![fork.id.0, state]).await?;
-    fork.set_mode(tx, |it| it.base = after).await.map(drop)
+    fork.set_mode(tx, |it| it.base = new_mode).await.map(drop)
 }
 
 /// Fails if a fork still inherits an object, and otherwise releases its base. The caller holds the

@@ -235,11 +235,11 @@ impl Apply for SetHistory {
         let had_size_limit = row.settings.max_bytes.is_some();
         row.settings = self.settings.clone();
         row.schedule_due_ms = (!row.settings.schedules.is_empty()).then_some(0);
-        let mut first = None;
+        let mut window_start_cut = None;
         if row.settings.window_seconds.is_none() {
             row.window_cut = None;
         } else if row.window_cut.is_none() {
-            first = Some(cuts::insert(tx, &mut row).await?);
+            window_start_cut = Some(cuts::insert(tx, &mut row).await?);
             row.window_cut = Some(row.last_cut);
         }
         feed::follow_settings(tx, &row).await?;
@@ -249,7 +249,7 @@ impl Apply for SetHistory {
             bucket.set_mode(tx, |it| it.history = row.mode()).await?;
         }
         row.save_for_review(tx).await?;
-        Ok(first)
+        Ok(window_start_cut)
     }
 }
 
@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_know_the_stored_default_settings() {
+    fn default_settings_macro_matches_the_serialized_defaults() {
         let stored = json(&HistorySettings::default()).unwrap();
         assert_eq!(stored, default_settings!());
     }

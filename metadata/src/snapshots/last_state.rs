@@ -39,13 +39,13 @@ impl LastState {
         {
             return Ok(successor);
         }
-        let all: Attributes = row.json(at + 1)?;
+        let attributes: Attributes = row.json(at + 1)?;
         Ok(Self {
             sequence: row.number(at)?,
             attributes: Attributes {
-                access: all.access,
-                tags: all.tags,
-                encryption: all.encryption,
+                access: attributes.access,
+                tags: attributes.tags,
+                encryption: attributes.encryption,
                 ..Attributes::default()
             },
         })
@@ -110,14 +110,18 @@ pub(super) async fn copy_to_predecessors(tx: &mut Tx<'_>, released: &[Uuid]) -> 
     let mut newest: BTreeMap<Uuid, (LastState, Option<String>)> = BTreeMap::new();
     for row in &rows {
         // A damaged row must not stop the release of others.
-        let (Ok(known), Ok(later)) = (LastState::read(row, 1), LastState::read(row, 3)) else {
+        let (Ok(previous), Ok(later)) = (LastState::read(row, 1), LastState::read(row, 3)) else {
             continue;
         };
         let uid = row.uuid(0)?;
-        if later.sequence > newest.get(&uid).map_or(known.sequence, |it| it.0.sequence) {
+        if later.sequence
+            > newest
+                .get(&uid)
+                .map_or(previous.sequence, |it| it.0.sequence)
+        {
             let mut members: Map<String, Value> = row.json(2)?;
             members.insert(SUCCESSOR.to_owned(), serde_json::json!(later));
-            let changed = (later.attributes != known.attributes).then(|| json(&members));
+            let changed = (later.attributes != previous.attributes).then(|| json(&members));
             newest.insert(uid, (later, changed.transpose()?));
         }
     }

@@ -142,14 +142,14 @@ impl Listing {
                 }
                 self.uses_skip_scan = queued_candidates.iter().any(|it| it.is_folder);
             }
-            if let Some(known) =
+            if let Some(candidate) =
                 queued_candidates.pop_front_if(|it| !it.is_folder || it.object.is_some())
             {
-                let objects = known.object.map(|it| (it.key.clone(), it));
+                let objects = candidate.object.map(|it| (it.key.clone(), it));
                 self.add(
                     &scan,
                     Objects::from_iter(objects),
-                    [&known.name[..], &[0]].concat(),
+                    [&candidate.name[..], &[0]].concat(),
                 );
                 continue;
             }

@@ -121,9 +121,9 @@ impl LogRow {
     /// follows it does count.
     fn recorded_deletion(&self) -> Option<&RecordedChange> {
         use Action::{Changed, Deleted, MarkerDeleted, Written};
-        let consecutive = if self.omitted > 0 { 1 } else { usize::MAX };
+        let max_changes = if self.omitted > 0 { 1 } else { usize::MAX };
         let mut found: Option<&RecordedChange> = None;
-        for change in self.changes.iter().rev().take(consecutive) {
+        for change in self.changes.iter().rev().take(max_changes) {
             match (change.event.action, found.map(|it| it.event.action)) {
                 (Written | Changed, _) => break,
                 (_, None | Some(MarkerDeleted)) | (Deleted, Some(Deleted)) => found = Some(change),
@@ -297,10 +297,10 @@ pub async fn key_history(
     }
     for row in &rows {
         if let Some(object) = &row.object {
-            let known = objects
+            let object_entry = objects
                 .entry(object.uid)
                 .or_insert_with(|| creation(object));
-            known
+            object_entry
                 .point
                 .get_or_insert_with(|| Point::Cut(row.cut).to_string());
         }
@@ -317,10 +317,10 @@ pub async fn key_history(
             .await?
         {
             let version = versions::read_listed(&row)?;
-            let known = objects
+            let object_entry = objects
                 .entry(version.uid)
                 .or_insert_with(|| creation(&version));
-            known.version_id = Some(version.version_id.0);
+            object_entry.version_id = Some(version.version_id.0);
         }
     }
 

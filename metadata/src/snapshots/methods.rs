@@ -101,9 +101,9 @@ impl Metadata {
     /// abandoned cuts. Returns their number, or `None` if no bucket has a window or a schedule.
     #[boxed]
     pub async fn take_due_cuts(&self) -> Result<Option<usize>> {
-        let (buckets, is_any_timed) = run_query!(self.reader, take::due())?;
+        let (buckets, has_window_or_schedule) = run_query!(self.reader, take::due())?;
         if buckets.is_empty() {
-            return Ok(is_any_timed.then_some(0));
+            return Ok(has_window_or_schedule.then_some(0));
         }
         let cuts = self.begin_due_cuts(&buckets).await?;
         let count = cuts.len();
@@ -135,7 +135,7 @@ impl Metadata {
     ) -> Result<KeptVersions> {
         let names = distinct(names)?;
         let dropping = run_query!(self.snapshot, prune::cuts_of(bucket, &names))?;
-        let mut all = KeptVersions::default();
+        let mut total = KeptVersions::default();
         for &(cut, until) in &dropping {
             let mut next = Some(DiffCursor::before(cut));
             while let Some(after) = next {
@@ -144,13 +144,13 @@ impl Metadata {
                     self.reader,
                     prune::freed(bucket.id, &dropping, &after, until)
                 )?;
-                all = KeptVersions {
-                    versions: all.versions + page.versions,
-                    bytes: all.bytes + page.bytes,
+                total = KeptVersions {
+                    versions: total.versions + page.versions,
+                    bytes: total.bytes + page.bytes,
                 };
             }
         }
-        Ok(all)
+        Ok(total)
     }
 
     /// Replaces the settings of a bucket's history. The regions of schedules must exist. Removing a
@@ -169,14 +169,14 @@ impl Metadata {
         {
             return Ok(());
         }
-        let first = self
+        let window_start_cut = self
             .run(SetHistory {
                 bucket: bucket.to_owned(),
                 settings,
                 expected,
             })
             .await?;
-        self.confirm_cuts(Vec::from_iter(first)).await
+        self.confirm_cuts(Vec::from_iter(window_start_cut)).await
     }
 
     /// The state of a bucket's history, which is the default if it has none.

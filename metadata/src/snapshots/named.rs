@@ -305,8 +305,8 @@ async fn mark_damaged_copies_pending(
 #[query(snapshot, lookup)]
 pub async fn snapshot(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
     let cut = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
-    let mut of_cut = page(tx, bucket.id, cut, 1).await?.into_iter();
-    of_cut
+    let mut cut_snapshots = page(tx, bucket.id, cut, 1).await?.into_iter();
+    cut_snapshots
         .find(|it| it.name == *name)
         .ok_or(MetadataError::SourceChanged)
 }

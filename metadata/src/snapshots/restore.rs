@@ -255,9 +255,9 @@ pub async fn cancel_restore(
                 .iter()
                 .all(|it| *it == job.progress.restore.undo_snapshot)
         });
-    let idle =
+    let not_running =
         || MetadataError::Conflict(format!("no restore of bucket {} is running", bucket.name));
-    let mut job = job.ok_or_else(idle)?;
+    let mut job = job.ok_or_else(not_running)?;
     job.end(RestoreState::Cancelled, tx.now_ms());
     job.save(tx, bucket.id).await?;
     request_review(tx, bucket.id).await?;
@@ -314,14 +314,14 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Res
             (Some(old), Some(new)) => before.progress.shrinks_first && old.size < new.size,
             (_, new) => new.is_some(),
         };
-        let (mut first, others): (Vec<_>, Vec<_>) =
+        let (mut first_walk_entries, second_walk_entries): (Vec<_>, Vec<_>) =
             written.entries.into_iter().partition(frees_quota);
-        first.retain(|it| it.from.is_some() || !restore.keep_new);
+        first_walk_entries.retain(|it| it.from.is_some() || !restore.keep_new);
         let (rows, writes) = match before.progress.is_deleting {
-            true => (first.len() as u64, first),
+            true => (first_walk_entries.len() as u64, first_walk_entries),
             false => (
-                written.rows - first.len() as u64,
-                diff::differing(tx, others).await?,
+                written.rows - first_walk_entries.len() as u64,
+                diff::differing(tx, second_walk_entries).await?,
             ),
         };
         entries = writes;
@@ -501,8 +501,9 @@ impl Restrictions {
         old: &mut Version,
         later: &Attributes,
     ) -> Result<bool> {
-        if let Some(own) = last_state::of_version(tx, &old.uid).await? {
-            self.narrow(tx, bucket, &mut old.attributes, &own).await?;
+        if let Some(own_last_state) = last_state::of_version(tx, &old.uid).await? {
+            self.narrow(tx, bucket, &mut old.attributes, &own_last_state)
+                .await?;
         }
         self.narrow(tx, bucket, &mut old.attributes, later).await?;
         Ok(!loses_encryption(&old.attributes, later))

@@ -105,11 +105,11 @@ pub(super) async fn review_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
     let is_full = required_mode(tx, &history).await? == HistoryMode::Full;
     let is_outdated =
         mode.is_some_and(|it| it.is_history_full() != is_full) || is_unused(tx, &history).await?;
-    let is_timed = history.settings != HistorySettings::default();
+    let needs_periodic_review = history.settings != HistorySettings::default();
     history.review_due_ms = match has_more {
         true => Some(0),
         // A bucket with outdated flags is reviewed again, in case `update_flags` fails.
-        false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
+        false => (needs_periodic_review || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
     };
     history.save(tx).await?;
     Ok(is_outdated)

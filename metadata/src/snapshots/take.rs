@@ -42,14 +42,14 @@ impl Apply for NewSnapshot {
         if let Some(until_ms) = self.locked_until_ms {
             check_lock_end(until_ms, tx.now_ms())?;
         }
-        let mut all = Vec::new();
+        let mut target_buckets = Vec::new();
         for name in &self.buckets {
-            all.push(buckets::queries::bucket(tx, name).await?);
+            target_buckets.push(buckets::queries::bucket(tx, name).await?);
         }
-        all.sort_by_key(|it| it.id);
-        all.dedup_by_key(|it| it.id);
+        target_buckets.sort_by_key(|it| it.id);
+        target_buckets.dedup_by_key(|it| it.id);
         let mut begun = Vec::new();
-        for bucket in all {
+        for bucket in target_buckets {
             tx.pin.check_bucket(bucket.id)?;
             named::check_regions(tx, &bucket, &self.regions)?;
             let history = HistoryRow::lock(tx, bucket.id).await?;
@@ -127,8 +127,8 @@ pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
         buckets.extend(row.optional_signed(0)?.map(BucketId));
     }
     buckets.sort();
-    let is_any_timed = rows.len() > buckets.len();
-    Ok((buckets, is_any_timed))
+    let has_window_or_schedule = rows.len() > buckets.len();
+    Ok((buckets, has_window_or_schedule))
 }
 
 /// Begins the cuts that the windows and schedules of these buckets need. Returns the newest cut of

@@ -212,8 +212,8 @@ impl View {
             list(keys.iter().map(|key| [hex::encode(key)]))?,
             tx.dialect(),
         );
-        let text = |both: &'static [ListSql; 2]| {
-            both[usize::from(dialect == Dialect::Postgres)].text(dialect)
+        let text = |by_dialect: &'static [ListSql; 2]| {
+            by_dialect[usize::from(dialect == Dialect::Postgres)].text(dialect)
         };
         let statements = |layer: &Layer| {
             let values = values![&keys, layer.bucket.0, layer.cut];
@@ -267,7 +267,7 @@ impl View {
     async fn log_rows(
         &self,
         tx: &mut Tx<'_>,
-        both: &'static [ListSql; 2],
+        by_dialect: &'static [ListSql; 2],
         keys: &[Vec<u8>],
         until: u64,
     ) -> Result<Vec<LogRow>> {
@@ -278,7 +278,7 @@ impl View {
             list(keys.iter().map(|key| [hex::encode(key)]))?,
             tx.dialect(),
         );
-        let sql = both[usize::from(dialect == Dialect::Postgres)].text(dialect);
+        let sql = by_dialect[usize::from(dialect == Dialect::Postgres)].text(dialect);
         let rows = tx
             .fetch(sql, values![&keys, self.bucket().0, self.cut(), until])
             .await?;
@@ -310,12 +310,12 @@ impl View {
         for layer in &self.0 {
             let past = "SELECT key FROM history WHERE bucket_id = $1 AND key >= $2 ORDER BY key LIMIT 1 OFFSET $3";
             let hidden = "SELECT key FROM fork_keys WHERE bucket_id = $1 AND key >= $2 ORDER BY key LIMIT 1 OFFSET $3";
-            let all = [
+            let queries = [
                 Some(visible),
                 (layer.cut != PRESENT).then_some(past),
                 layer.has_base.then_some(hidden),
             ];
-            for sql in all.into_iter().flatten() {
+            for sql in queries.into_iter().flatten() {
                 bounds.push(reads.add(Statement::new(sql, values![layer.bucket.0, from, rows])));
             }
         }

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handle_follows_its_statement() {
+    fn handle_returns_the_result_of_its_statement() {
         let mut writes = Writes::new();
         writes.extend([statement(), statement()]);
         let third = writes.add(statement());
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "a handle of another batch")]
-    fn a_handle_reads_no_other_batch() {
+    fn handle_of_another_batch_panics() {
         let (mut one, mut other) = (Writes::new(), Writes::new());
         other.push(statement());
         other.results(vec![1]).unwrap().take(one.add(statement()));

@@ -83,11 +83,12 @@ impl<'c> Tx<'c> {
     /// Buffers the writes as one statement, if this transaction has a buffer and no count is needed
     /// from the server.
     pub(super) fn try_buffer(&mut self, writes: &[Statement<'_>]) -> bool {
-        let is_known = |it: &Statement<'_>| !it.is_counted || it.expected.is_some();
+        let needs_no_real_count = |it: &Statement<'_>| !it.is_counted || it.expected.is_some();
         let Some(buffer) = &mut self.buffer else {
             return false;
         };
-        if self.begin != Begin::Done || writes.is_empty() || !writes.iter().all(is_known) {
+        if self.begin != Begin::Done || writes.is_empty() || !writes.iter().all(needs_no_real_count)
+        {
             return false;
         }
         if writes.iter().any(has_key_material) {
@@ -138,7 +139,7 @@ impl WriteBuffer<'_> {
         results: &mut Vec<Vec<Row>>,
     ) -> Result<(), sqlx::Error> {
         let (prepared, pending) = (&mut self.prepared.0, std::mem::take(&mut self.pending));
-        let (known, writes) = (prepared.len(), pending.len());
+        let (already_prepared, writes) = (prepared.len(), pending.len());
         let mut sql = String::from(if commit.is_empty() { "" } else { COMMIT_MARKER });
         let mut executions = String::new();
         for write in pending {
@@ -155,14 +156,14 @@ impl WriteBuffer<'_> {
             });
             let _ = write!(executions, "EXECUTE write_{index}{}; ", write.arguments);
         }
-        let mut before_commit = prepared.len() - known + writes;
+        let mut before_commit = prepared.len() - already_prepared + writes;
         if !commit.is_empty() {
             executions = format!("{HIDE_WARNINGS}{executions}{SHOW_WARNINGS}");
             before_commit += 2;
         }
         let sent = begin::send(connection, sql + &executions + commit, results).await;
         // A PREPARE that has succeeded survives a rollback.
-        prepared.truncate(known + results.len());
+        prepared.truncate(already_prepared + results.len());
         self.is_rejected = results.len() < before_commit && sent.as_ref().is_err_and(is_rejection);
         sent
     }

@@ -97,12 +97,12 @@ impl Embedded {
             RunOn::Caller | RunOn::BlockingPool => None,
         };
         if admitted.is_some() || matches!(self.run_on, RunOn::Caller) {
-            let value = |index: usize| values.get(index).map(borrowed);
+            let value = |index: usize| values.get(index).map(to_value_ref);
             return timed(&self.run_on, || {
                 self.with(|connection| run(connection, sql, value))
             });
         }
-        let values: Vec<_> = values.iter().map(owned).collect();
+        let values: Vec<_> = values.iter().map(to_owned_value).collect();
         let (connection, run_on) = (Arc::clone(&self.connection), self.run_on.clone());
         let job = tokio::task::spawn_blocking(move || {
             let value = |index: usize| values.get(index).map(ValueRef::from);
@@ -158,7 +158,7 @@ fn run<'v>(
     Ok(rows)
 }
 
-fn borrowed<'v>(value: &Value<'v>) -> ValueRef<'v> {
+fn to_value_ref<'v>(value: &Value<'v>) -> ValueRef<'v> {
     match *value {
         Value::Number(number) => number.map_or(ValueRef::Null, ValueRef::Integer),
         Value::Text(text) => text.into(),
@@ -167,7 +167,7 @@ fn borrowed<'v>(value: &Value<'v>) -> ValueRef<'v> {
     }
 }
 
-fn owned(value: &Value<'_>) -> rusqlite::types::Value {
+fn to_owned_value(value: &Value<'_>) -> rusqlite::types::Value {
     match *value {
         Value::Number(number) => number.into(),
         Value::Text(text) => text.map(str::to_owned).into(),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_database_is_told_from_other_errors() {
+    async fn full_database_error_is_distinguished_from_others() {
         let mut database = Embedded::new(Connection::open_in_memory().unwrap(), RunOn::Caller);
         let small = "CREATE TABLE t (b); PRAGMA max_page_count = 3";
         database.with(|it| it.execute_batch(small)).unwrap();

@@ -197,7 +197,7 @@ mod tests {
     use crate::sql::values;
 
     #[test]
-    fn placeholders_go_on_where_those_of_the_statement_before_end() {
+    fn combined_writes_renumber_their_placeholders() {
         let writes = [
             Statement::new(
                 "DELETE FROM a WHERE b = $1 AND c = $2",
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_needs_a_place_counts_what_those_before_it_have_done() {
+    fn ordered_write_depends_on_the_counts_of_earlier_writes() {
         let delete = Statement::new("DELETE FROM a WHERE b = $1", values![1_u64]);
         let insert = Statement::new("INSERT INTO a SELECT $1 WHERE true", values![1_u64]);
         let insert = insert.after_earlier_writes();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frequent_statement_is_run_by_name_beside_the_text_of_another() {
+    fn prepared_statement_is_executed_by_name_and_others_by_text() {
         let bucket = crate::buckets::commands::by_name("b");
         let other = Statement::new("SELECT 1", &[]);
         assert_eq!(
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_in_a_value_ends_its_literal() {
+    fn values_cannot_escape_their_literals() {
         let values = values!["a'; \\ $1 --", &b"'\0"[..], -5_i64, None::<u32>];
         let statement = Statement::new("SELECT $1, $2, $3, $4, $1", values);
         let text = "convert_from(decode('61273b205c202431202d2d', 'hex'), 'UTF8')";

@@ -24,17 +24,17 @@ impl Value<'_> {
     /// Adds the value to a statement's arguments.
     pub(super) fn bind(&self, arguments: &mut PgArguments) -> Result<(), sqlx::Error> {
         macro_rules! add_array {
-            ($all:expr, $variant:path) => {
-                arguments.add(Vec::from_iter($all.iter().map(|it| match it {
+            ($elements:expr, $variant:path) => {
+                arguments.add(Vec::from_iter($elements.iter().map(|it| match it {
                     $variant(element) => *element,
                     _ => unreachable!("a placeholder has one type"),
                 })))
             };
         }
         match *self {
-            Self::Array(all @ [Self::Number(_), ..]) => add_array!(all, Self::Number),
-            Self::Array(all @ [Self::Text(_), ..]) => add_array!(all, Self::Text),
-            Self::Array(all) => add_array!(all, Self::Bytes),
+            Self::Array(elements @ [Self::Number(_), ..]) => add_array!(elements, Self::Number),
+            Self::Array(elements @ [Self::Text(_), ..]) => add_array!(elements, Self::Text),
+            Self::Array(elements) => add_array!(elements, Self::Bytes),
             Self::Number(number) => arguments.add(number),
             Self::Text(text) => arguments.add(text),
             Self::Bytes(bytes) => arguments.add(bytes),
@@ -77,8 +77,8 @@ impl Value<'_> {
             Self::Number(None) => sql.push_str("CAST(NULL AS BIGINT)"),
             Self::Text(None) => sql.push_str("CAST(NULL AS TEXT)"),
             Self::Bytes(None) => sql.push_str("CAST(NULL AS BYTEA)"),
-            Self::Array(all) => {
-                for (position, element) in all.iter().enumerate() {
+            Self::Array(elements) => {
+                for (position, element) in elements.iter().enumerate() {
                     sql.push_str(if position == 0 { "CAST(E'{" } else { "," });
                     element.write_element(sql);
                 }

@@ -49,7 +49,7 @@ impl Apply for BeginUpload {
         let create = &self.create;
         let bucket = lock_for_upload(tx, create).await?;
         let created_ms = tx.now_ms();
-        let dating = LifecycleSchedule::of(tx, &bucket).await?;
+        let lifecycle = LifecycleSchedule::of(tx, &bucket).await?;
         let attributes = crate::engine::apply::json(&create.attributes)?;
         let checksum = create
             .checksum
@@ -67,7 +67,7 @@ impl Apply for BeginUpload {
                 created_ms,
                 &attributes,
                 checksum.as_deref(),
-                dating.of_upload(&create.key, created_ms)
+                lifecycle.due_ms_of_upload(&create.key, created_ms)
             ],
         )
         .await?;
@@ -151,11 +151,11 @@ impl Apply for PutPart {
             len: part.size,
         };
         let publish_plan = PublishPlan::new(tx, &self.op, self.blob.as_ref(), owner)?;
-        let early = upload.early_copies(&self.key, part.size);
+        let early_copies = upload.early_copies(&self.key, part.size);
         let mut writes = Writes::new();
         let publish_checks = publish_plan.add_to(&mut writes);
         if let Some(blob) = &self.blob {
-            writes.extend(early.new_blob(blob, tx.now_ms()));
+            writes.extend(early_copies.new_blob(blob, tx.now_ms()));
         }
         let mut changed = insert_part(
             tx,
@@ -239,8 +239,8 @@ pub(crate) async fn insert_part(
     let default_checksum = default_checksum
         .map(|it| crate::engine::apply::json(&(&part.etag, it)))
         .transpose()?;
-    let more = |than: u64| Growth {
-        part_bytes: part.size.cast_signed() - (counted_bytes + than).cast_signed(),
+    let growth_over = |replaced_bytes: u64| Growth {
+        part_bytes: part.size.cast_signed() - (counted_bytes + replaced_bytes).cast_signed(),
         ..Growth::default()
     };
     let mut writes = other_writes;
@@ -263,12 +263,12 @@ pub(crate) async fn insert_part(
     let inserted = writes.expect(insertion, 1..=1);
     // With a quota, the part is counted only after we know whether it replaces another part.
     let is_counted = quota::is_unlimited(bucket);
-    let counted = is_counted.then(|| quota::write(bucket, more(0)));
+    let counted = is_counted.then(|| quota::write(bucket, growth_over(0)));
     writes.extend(counted.flatten());
     let mut changed = tx.execute_batch(&writes).await?;
     if changed.take(inserted) == 1 {
         if !is_counted {
-            quota::count(tx, bucket, more(0)).await?;
+            quota::count(tx, bucket, growth_over(0)).await?;
         }
         return Ok(changed);
     }
@@ -290,7 +290,7 @@ pub(crate) async fn insert_part(
             ..Growth::default()
         }
     } else {
-        more(size)
+        growth_over(size)
     };
     quota::check(tx, bucket, growth).await?;
     let mut writes = Writes::new();
@@ -311,9 +311,9 @@ pub(crate) async fn insert_part(
         ],
     ));
     writes.extend(quota::write(bucket, growth));
-    let mut replacing = tx.execute_batch(&writes).await?;
+    let mut replace_counts = tx.execute_batch(&writes).await?;
     dropped
-        .queue_rest(tx, &mut replacing, KeyOrigin::OfUpload(upload))
+        .queue_rest(tx, &mut replace_counts, KeyOrigin::OfUpload(upload))
         .await?;
     Ok(changed)
 }

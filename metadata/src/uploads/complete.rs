@@ -392,7 +392,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unlisted_parts_come_as_runs() {
+    fn unlisted_parts_are_grouped_into_ranges() {
         let uids: Vec<Uuid> = (0..8).map(|_| Uuid::now_v7()).collect();
         let stored: Vec<StoredPart> = [1, 2, 3, 5, 9, 10, 11, 12]
             .into_iter()

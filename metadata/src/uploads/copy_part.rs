@@ -74,11 +74,11 @@ impl Apply for CopyPart {
         if shared_slices.is_some_and(|shared_slices| changed.take(shared_slices) != slices) {
             return Err(MetadataError::SourceChanged);
         }
-        let early = (
+        let early_copies = (
             upload.early_copies(&self.key, part.size),
             StoredBytes::Version(part.uid),
         );
-        copying::table::queue_all(tx, &[early], CopyPriority::Older).await?;
+        copying::table::queue_all(tx, &[early_copies], CopyPriority::Older).await?;
         Ok(part)
     }
 }

@@ -215,7 +215,7 @@ impl Source for OpenUploads {
         &item.key
     }
 
-    fn behind(item: &Upload) -> Position<Uuid> {
+    fn position_after(item: &Upload) -> Position<Uuid> {
         Position::Within(item.key.clone(), item.id)
     }
 }

@@ -90,14 +90,14 @@ pub async fn add_usage(tx: &mut Tx<'_>, batch: &UsageBatch) -> Result<()> {
         return Ok(());
     }
     if !batch.traffic.is_empty() {
-        let rows = list(batch.traffic.iter().map(|(who, counts)| {
+        let rows = list(batch.traffic.iter().map(|(consumer, counts)| {
             let [requests, client, server, throttled, received, sent] = counts;
             (
-                who.account,
-                &who.bucket,
-                &who.user,
-                &who.access_key,
-                &who.account_name,
+                consumer.account,
+                &consumer.bucket,
+                &consumer.user,
+                &consumer.access_key,
+                &consumer.account_name,
                 requests,
                 client,
                 server,

@@ -113,16 +113,16 @@ impl DirectBody {
     /// If the body or the connection ends first.
     #[boxed]
     pub async fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
-        let short = || io::Error::new(io::ErrorKind::UnexpectedEof, "the body ended early");
+        let early_end = || io::Error::new(io::ErrorKind::UnexpectedEof, "the body ended early");
         if buffer.len() > self.remaining_bytes {
-            return Err(short());
+            return Err(early_end());
         }
         let connection = self.connection.as_mut().expect("only `drop` takes it");
         let mut filled = 0;
         while filled < buffer.len() {
             let len = connection.read(&mut buffer[filled..]).await?;
             if len == 0 {
-                return Err(short());
+                return Err(early_end());
             }
             filled += len;
             self.remaining_bytes -= len;

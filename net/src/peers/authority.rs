@@ -97,14 +97,14 @@ impl Authority {
         let key = KeyPair::try_from(&key)?;
         let certificate = PeerCertificate::read(&der)?;
         let parsed = EndEntityCert::try_from(&der).map_err(CertificateError::from)?;
-        let key_fits = *parsed.subject_public_key_info() == *key.subject_public_key_info();
-        if certificate.peer.is_some() || !key_fits {
+        let key_matches = *parsed.subject_public_key_info() == *key.subject_public_key_info();
+        if certificate.peer.is_some() || !key_matches {
             return Err(AuthorityError::OtherKey);
         }
-        let begins = pem.find(BEGIN).unwrap_or_default();
+        let begins = pem.find(PEM_BEGIN).unwrap_or_default();
         let ends = pem[begins..]
-            .find(END)
-            .map_or(pem.len(), |at| begins + at + END.len());
+            .find(PEM_END)
+            .map_or(pem.len(), |at| begins + at + PEM_END.len());
         let mut params = CertificateParams::default();
         let fields = fields(&der).ok_or(CertificateError::NoPeer)?;
         let name = common_name(fields.subject()).ok_or(CertificateError::NoPeer)?;
@@ -328,8 +328,8 @@ const PEER_LIFETIME: Duration = Duration::days(365);
 /// New certificates are backdated by up to this time, for machines whose clocks are behind.
 const MAX_CLOCK_SKEW: Duration = Duration::hours(1);
 
-const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-const END: &str = "-----END CERTIFICATE-----";
+const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_END: &str = "-----END CERTIFICATE-----";
 
 const AUTHORITY_USAGES: [KeyUsagePurpose; 2] =
     [KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_says_who_where_and_how_long() {
+    fn cluster_peer_and_validity_are_parsed() {
         let read = PeerCertificate::read(&certificate(&["spiffe://c1/node/n1"])).unwrap();
         assert_eq!(read.cluster, "c1");
         assert_eq!(read.peer, Some("node/n1".parse().unwrap()));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_names_nobody_or_several_is_none() {
+    fn certificates_without_exactly_one_valid_spiffe_id_are_rejected() {
         for names in [
             &[][..],
             &["https://c1/node/n1"],

@@ -36,7 +36,7 @@ pub(super) struct Credentials {
     pub(super) renewer: Option<Arc<Authority>>,
     authorities: Arc<Authorities>,
     revoked: Arc<Revoked>,
-    contents: FileDigests,
+    digests: FileDigests,
 }
 
 struct Authorities {
@@ -70,11 +70,11 @@ impl Credentials {
         me: &Peer,
         provider: &CryptoProvider,
     ) -> Result<Self, PeerError> {
-        let (pair, pair_content) = read_own(files, me, provider)?;
-        let (authorities, authorities_content) = read_authorities(&files.authority)?;
-        let (revoked, revoked_content) = Revoked::read(files.revoked.as_deref())?;
+        let (pair, pair_digest) = read_own_certificate(files, me, provider)?;
+        let (authorities, authorities_digest) = read_authorities(&files.authority)?;
+        let (revoked, revoked_digest) = Revoked::read(files.revoked.as_deref())?;
         // A damaged renewer file must not stop the process. The first reload logs the error.
-        let (renewer, renewer_content) = read_renewer(files, me).unwrap_or_default();
+        let (renewer, renewer_digest) = read_renewer(files, me).unwrap_or_default();
         let read = Self {
             renewer,
             original: pair.1.clone(),
@@ -82,14 +82,14 @@ impl Credentials {
             pair: Arc::new(pair.0),
             authorities: Arc::new(authorities),
             revoked: Arc::new(revoked),
-            contents: FileDigests {
-                pair: pair_content,
-                authorities: authorities_content,
-                revoked: revoked_content,
-                renewer: renewer_content,
+            digests: FileDigests {
+                pair: pair_digest,
+                authorities: authorities_digest,
+                revoked: revoked_digest,
+                renewer: renewer_digest,
             },
         };
-        read.check_own(files, me, Expiry::Ignored, provider)?;
+        read.check_own_certificate(files, me, Expiry::Ignored, provider)?;
         Ok(read)
     }
 
@@ -104,36 +104,37 @@ impl Credentials {
         let mut new = self.clone();
         let mut errors = Vec::new();
         match Revoked::read(files.revoked.as_deref()) {
-            Ok((revoked, content)) => {
+            Ok((revoked, digest)) => {
                 new.revoked = Arc::new(revoked);
-                new.contents.revoked = content;
+                new.digests.revoked = digest;
             }
             Err(error) => errors.push(error),
         }
         match read_authorities(&files.authority) {
-            Ok((authorities, content)) => {
+            Ok((authorities, digest)) => {
                 new.authorities = Arc::new(authorities);
-                new.contents.authorities = content;
+                new.digests.authorities = digest;
             }
             Err(error) => errors.push(error),
         }
         match read_renewer(files, me) {
-            Ok(read) => (new.renewer, new.contents.renewer) = read,
+            Ok(read) => (new.renewer, new.digests.renewer) = read,
             Err(error) => errors.push(error),
         }
-        let renewed = read_own(files, me, provider).and_then(|((pair, own), content)| {
-            let mut renewed = new.clone();
-            // If the files are unchanged, they were validated before. Loading them again would
-            // replace a renewal that is in use with the older certificate from the file.
-            if content != self.contents.pair {
-                renewed.pair = Arc::new(pair);
-                renewed.original = own.clone();
-                renewed.own = own;
-                renewed.contents.pair = content;
-                renewed.check_own(files, me, Expiry::Enforced, provider)?;
-            }
-            Ok(renewed)
-        });
+        let renewed =
+            read_own_certificate(files, me, provider).and_then(|((pair, own), digest)| {
+                let mut renewed = new.clone();
+                // If the files are unchanged, they were validated before. Loading them again would
+                // replace a renewal that is in use with the older certificate from the file.
+                if digest != self.digests.pair {
+                    renewed.pair = Arc::new(pair);
+                    renewed.original = own.clone();
+                    renewed.own = own;
+                    renewed.digests.pair = digest;
+                    renewed.check_own_certificate(files, me, Expiry::Enforced, provider)?;
+                }
+                Ok(renewed)
+            });
         match renewed {
             Ok(renewed) => new = renewed,
             Err(error) => errors.push(error),
@@ -142,7 +143,7 @@ impl Credentials {
     }
 
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
-        self.contents == other.contents
+        self.digests == other.digests
     }
 
     /// Validates a certificate for `usage` at the current time, and returns the peer that it
@@ -173,8 +174,8 @@ impl Credentials {
         expiry: Expiry,
         provider: &CryptoProvider,
     ) -> Result<(Peer, PeerCertificate), Cause> {
-        let read = PeerCertificate::read(certificate)?;
-        let peer = read.peer.clone().ok_or(Cause::Authority)?;
+        let parsed = PeerCertificate::read(certificate)?;
+        let peer = parsed.peer.clone().ok_or(Cause::Authority)?;
         let now = now();
         if let Some(root) = self.root_of(intermediates.last().unwrap_or(certificate))
             && root.ends < now
@@ -182,20 +183,20 @@ impl Credentials {
             let (serial, ends) = (root.serial.clone(), root.ends);
             return Err(Cause::AuthorityExpired { serial, ends });
         }
-        let check_time = if read.signer == Signer::Other {
+        let check_time = if parsed.signer == Signer::Other {
             now
         } else {
-            now.min(read.ends)
+            now.min(parsed.ends)
         };
         let serials = self.verify_path(certificate, intermediates, usage, check_time, provider);
         let serials = serials.map_err(|error| Cause::Certificate(peer.clone(), error))?;
-        if read.cluster != self.own.cluster {
-            return Err(Cause::OtherCluster(peer, read.cluster));
+        if parsed.cluster != self.own.cluster {
+            return Err(Cause::OtherCluster(peer, parsed.cluster));
         }
         if let Some(serial) = serials.into_iter().find(|it| self.revoked.has(&peer, it)) {
             return Err(Cause::Revoked(peer, serial));
         }
-        if read.signer == Signer::Renewer {
+        if parsed.signer == Signer::Renewer {
             // A renewal counts only together with an original that has the same key, name and
             // serial number. So a renewer can extend a certificate, but can't create a new
             // identity.
@@ -203,9 +204,9 @@ impl Credentials {
                 .last()
                 .filter(|it| has_same_key(it, certificate));
             let original = original.ok_or_else(|| Cause::NoOriginal(peer.clone()))?;
-            let (named, original) =
+            let (original_peer, original) =
                 self.validate(original, &[], usage, Expiry::Ignored, provider)?;
-            if named != peer || original.serial != read.serial {
+            if original_peer != peer || original.serial != parsed.serial {
                 return Err(Cause::NoOriginal(peer));
             }
         }
@@ -215,7 +216,7 @@ impl Credentials {
                 ends: check_time,
             });
         }
-        Ok((peer, read))
+        Ok((peer, parsed))
     }
 
     /// Verifies a chain at the time `check_time`. Returns the serial numbers of the certificate and
@@ -258,7 +259,7 @@ impl Credentials {
     }
 
     /// Checks that peers which trust the same authorities will accept this process's certificate.
-    fn check_own(
+    fn check_own_certificate(
         &self,
         files: &PeerFiles,
         me: &Peer,
@@ -312,12 +313,12 @@ fn read_renewer(files: &PeerFiles, me: &Peer) -> Read<Option<Arc<Authority>>> {
     ))
 }
 
-fn read_own(
+fn read_own_certificate(
     files: &PeerFiles,
     me: &Peer,
     provider: &CryptoProvider,
 ) -> Read<(CertifiedKey, PeerCertificate)> {
-    let (content, pair) = read_pair(
+    let (digest, pair) = read_pair(
         &TlsFiles {
             cert: files.cert.clone(),
             key: files.key.clone(),
@@ -332,7 +333,7 @@ fn read_own(
     let certificate = certificate.map_err(|error| unusable(error.to_string()))?;
     let own = PeerCertificate::read(certificate).map_err(|error| unusable(error.to_string()))?;
     match &own.peer {
-        Some(peer) if peer == me => Ok(((pair, own), content)),
+        Some(peer) if peer == me => Ok(((pair, own), digest)),
         Some(peer) => Err(unusable(format!(
             "it was issued to {peer}, but this process is {me}"
         ))),

@@ -58,7 +58,7 @@ struct SecretProof {
 /// The last valid contents of the secret file.
 struct LoadedSecrets {
     secrets: Arc<Secrets>,
-    content: [u8; 32],
+    content_digest: [u8; 32],
 }
 
 impl PeerIdentity {
@@ -204,24 +204,25 @@ impl PeerIdentity {
     pub async fn watch(self) {
         let mut ticks = interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut last_error, mut warned) = (None, None);
+        let (mut last_error, mut last_warning_at) = (None, None);
         loop {
             ticks.tick().await;
             let identity = self.clone();
-            let Ok(found) = tokio::task::spawn_blocking(move || identity.reload()).await else {
+            let Ok(reload_result) = tokio::task::spawn_blocking(move || identity.reload()).await
+            else {
                 continue;
             };
-            let error = found.err().map(|error| error.to_string());
+            let error = reload_result.err().map(|error| error.to_string());
             if let Some(error) = &error
                 && last_error.as_ref() != Some(error)
             {
                 warn!(%error, "keeping the previous peer credentials");
             }
             last_error = error;
-            if warned.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL)
+            if last_warning_at.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL)
                 && self.warn_of_expiry()
             {
-                warned = Some(Instant::now());
+                last_warning_at = Some(Instant::now());
             }
         }
     }
@@ -289,7 +290,7 @@ impl SecretProof {
     fn reload(&self) -> Result<(), PeerError> {
         let found = LoadedSecrets::read(&self.file, &self.me)?;
         let mut loaded = self.loaded.write();
-        if loaded.content != found.content {
+        if loaded.content_digest != found.content_digest {
             *loaded = found;
             info!("reloaded the peer secret");
         }
@@ -324,7 +325,7 @@ impl LoadedSecrets {
         })?;
         Ok(Self {
             secrets: Arc::new(secrets),
-            content: Sha256::digest(text.as_bytes()).into(),
+            content_digest: Sha256::digest(text.as_bytes()).into(),
         })
     }
 }

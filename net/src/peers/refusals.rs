@@ -131,12 +131,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_said_whose_clock_is_ahead_and_whose_behind() {
-        let throttles = |ahead_ms| {
+    fn clock_skew_message_states_the_direction() {
+        let message = |ahead_ms| {
             let from = Peer::new(PeerRole::Gateway, "g1").unwrap();
             Cause::Clock { from, ahead_ms }.to_string()
         };
-        let (ahead, behind) = (throttles(420_999), throttles(-3_600_000));
+        let (ahead, behind) = (message(420_999), message(-3_600_000));
         assert!(
             ahead.starts_with("the clock of gateway/g1 is 420 s ahead of this machine's"),
             "{ahead}"
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_of_a_kind_is_said_in_ten_seconds_and_the_others_are_counted() {
+    async fn each_cause_is_logged_once_per_interval_with_the_suppressed_count() {
         let refusals = RefusalLog::default();
         assert_eq!(refusals.count(&Cause::NoCredentials), Some(0));
         assert_eq!(refusals.count(&Cause::NoCredentials), None);

@@ -15,16 +15,16 @@ use super::signature::Stamp;
 pub(super) struct ReplayCache {
     floor_ms: u64,
     /// The time and nonce of each request.
-    seen: BTreeSet<(u64, u64)>,
-    max_seen: usize,
+    admitted_requests: BTreeSet<(u64, u64)>,
+    max_requests: usize,
 }
 
 impl ReplayCache {
     pub(super) fn since(now_ms: u64) -> Self {
         Self {
             floor_ms: now_ms,
-            seen: BTreeSet::new(),
-            max_seen: MAX_SEEN,
+            admitted_requests: BTreeSet::new(),
+            max_requests: MAX_REMEMBERED_REQUESTS,
         }
     }
 
@@ -41,7 +41,7 @@ impl ReplayCache {
         if time_ms < self.floor_ms {
             return Err(Cause::TooOld(stamp.from.clone()));
         }
-        if !self.seen.insert((time_ms, stamp.nonce)) {
+        if !self.admitted_requests.insert((time_ms, stamp.nonce)) {
             return Err(Cause::Replayed(stamp.from.clone()));
         }
         self.prune(time_ms);
@@ -54,10 +54,10 @@ impl ReplayCache {
         // One sender's clock may be a window ahead, and another's a window behind.
         let floor_ms = admitted_ms.saturating_sub(2 * WINDOW_MS);
         self.floor_ms = self.floor_ms.max(floor_ms);
-        while let Some(&(oldest_ms, _)) = self.seen.first()
-            && (oldest_ms < self.floor_ms || self.seen.len() > self.max_seen)
+        while let Some(&(oldest_ms, _)) = self.admitted_requests.first()
+            && (oldest_ms < self.floor_ms || self.admitted_requests.len() > self.max_requests)
         {
-            self.seen.pop_first();
+            self.admitted_requests.pop_first();
             self.floor_ms = self.floor_ms.max(oldest_ms + 1);
         }
     }
@@ -68,7 +68,7 @@ pub(super) const WINDOW_MS: u64 = 60_000;
 
 /// Maximum number of remembered requests, which take about 30 MB. Above 8,000 requests a second,
 /// this limit raises the floor early and so narrows the time window.
-const MAX_SEEN: usize = 1 << 20;
+const MAX_REMEMBERED_REQUESTS: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_process_may_have_seen_is_refused() {
+    fn requests_signed_before_the_process_started_are_refused() {
         let mut replays = ReplayCache::since(START);
         let refused = replays.admit(&stamp(START - 1, 1), START + 1).unwrap_err();
         assert!(matches!(refused, Cause::TooOld(_)), "{refused}");
     }
 
     #[test]
-    fn a_clock_that_goes_back_brings_no_request_back() {
+    fn setting_the_clock_back_does_not_allow_a_replay() {
         let mut replays = ReplayCache::since(START);
         let request = stamp(START, 1);
         assert!(replays.admit(&request, START).is_ok());
@@ -127,13 +127,13 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_is_full_forgets_no_request_that_could_come_again() {
+    fn requests_evicted_from_a_full_cache_cannot_be_replayed() {
         let mut replays = ReplayCache::since(START);
-        replays.max_seen = 3;
+        replays.max_requests = 3;
         for nonce in 0..10 {
             assert!(replays.admit(&stamp(START + nonce, nonce), START).is_ok());
         }
-        assert_eq!(replays.seen.len(), 3);
+        assert_eq!(replays.admitted_requests.len(), 3);
         for nonce in 0..10 {
             assert!(replays.admit(&stamp(START + nonce, nonce), START).is_err());
         }

@@ -195,23 +195,23 @@ mod tests {
     }
 
     #[test]
-    fn each_process_takes_only_what_is_meant_for_it() {
+    fn secret_files_for_another_role_or_node_are_rejected() {
         let secret = ClusterSecret::generate();
-        let of_n1 = secret.node_key("n1").line("n1").to_string();
-        let (of_cluster, n1) = (text_of(&secret), "n1");
-        assert_eq!(ClusterSecret::parse_file(&of_cluster).unwrap().len(), 1);
-        assert_eq!(NodeKey::parse_file(&of_n1, n1).unwrap().len(), 1);
+        let node_file = secret.node_key("n1").line("n1").to_string();
+        let (cluster_file, n1) = (text_of(&secret), "n1");
+        assert_eq!(ClusterSecret::parse_file(&cluster_file).unwrap().len(), 1);
+        assert_eq!(NodeKey::parse_file(&node_file, n1).unwrap().len(), 1);
 
-        let refused = NodeKey::parse_file(&of_cluster, n1).unwrap_err();
+        let refused = NodeKey::parse_file(&cluster_file, n1).unwrap_err();
         assert_eq!(refused, SecretError::NotForNodes);
-        let refused = NodeKey::parse_file(&of_n1, "n2").unwrap_err();
+        let refused = NodeKey::parse_file(&node_file, "n2").unwrap_err();
         assert_eq!(refused, SecretError::OtherNode);
-        let refused = ClusterSecret::parse_file(&of_n1).unwrap_err();
+        let refused = ClusterSecret::parse_file(&node_file).unwrap_err();
         assert_eq!(refused, SecretError::NotForClients);
     }
 
     #[test]
-    fn no_default_and_nothing_short_or_strange_is_a_secret() {
+    fn empty_malformed_and_overlong_secret_files_are_rejected() {
         let empty = ["", "\n", "# cluster-secret\n"];
         for text in empty {
             let refused = ClusterSecret::parse_file(text).unwrap_err();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_never_shown() {
+    fn debug_output_hides_keys() {
         let secret = ClusterSecret::generate();
         let key = secret.node_key("n1");
         for (presented, line) in [
@@ -248,7 +248,7 @@ mod tests {
 
     /// The derivation must never change, so that nodes and gateways of different versions agree.
     #[test]
-    fn the_derivation_stays_as_it_is() {
+    fn node_key_derivation_is_stable() {
         let secret = ClusterSecret(Zeroizing::new([7; KEY_LEN]));
         let line = secret.node_key("n1").line("n1");
         assert_eq!(

@@ -82,24 +82,24 @@ fn parse(value: &str) -> Option<(Stamp, [u8; 32])> {
 
 fn mac(head: &Parts, key: &NodeKey, node: &str, stamp: &Stamp) -> Hmac<Sha256> {
     let mut mac = key.mac();
-    let mut cover = |field: &[u8]| {
+    let mut add_field = |field: &[u8]| {
         mac.update(&(field.len() as u64).to_be_bytes());
         mac.update(field);
     };
-    cover(SCHEME.as_bytes());
-    cover(node.as_bytes());
-    cover(stamp.from.to_string().as_bytes());
-    cover(&stamp.time_ms.to_be_bytes());
-    cover(&stamp.nonce.to_be_bytes());
-    cover(head.method.as_str().as_bytes());
+    add_field(SCHEME.as_bytes());
+    add_field(node.as_bytes());
+    add_field(stamp.from.to_string().as_bytes());
+    add_field(&stamp.time_ms.to_be_bytes());
+    add_field(&stamp.nonce.to_be_bytes());
+    add_field(head.method.as_str().as_bytes());
     let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
-    cover(target.as_bytes());
+    add_field(target.as_bytes());
     // The HTTP library may send an empty body with a length of 0 or without a length.
     let length = head.headers.get(CONTENT_LENGTH);
-    cover(length.map_or(b"0", HeaderValue::as_bytes));
+    add_field(length.map_or(b"0", HeaderValue::as_bytes));
     for (name, value) in covered_headers(head) {
-        cover(name.as_str().as_bytes());
-        cover(value.as_bytes().trim_ascii());
+        add_field(name.as_str().as_bytes());
+        add_field(value.as_bytes().trim_ascii());
     }
     mac
 }

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_pipelined_head_has_its_time_after_the_answer_and_no_more() {
+    async fn timeout_of_a_pipelined_head_starts_after_the_previous_response() {
         let (activity, limits) = (Activity::new(), Limits::default());
         activity.request_began(Version::HTTP_11);
         activity.request_ended();

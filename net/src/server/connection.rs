@@ -173,19 +173,19 @@ async fn serve<S: HttpService>(
     let transport = &shared.transport;
     let deadline = Instant::now() + shared.limits.handshake_timeout;
     // Until its PROXY header has named the client, the connection is attributed to the proxy.
-    let announced = transport.read_proxy_header(&mut socket, peer);
-    let Some(announced) = with_deadline(announced, deadline, peer, shared).await else {
+    let reported_peer = transport.read_proxy_header(&mut socket, peer);
+    let Some(reported_peer) = with_deadline(reported_peer, deadline, peer, shared).await else {
         return;
     };
-    let client = announced.address;
+    let client = reported_peer.address;
     let slot = shared
         .connections
         .acquire(transport.client_key(client), activity);
     let Some(slot) = slot else {
-        return refuse_connection(socket, announced, shared, activity).await;
+        return refuse_connection(socket, reported_peer, shared, activity).await;
     };
     let serving = async {
-        let secured = transport.handshake(socket, announced, activity, &shared.limits);
+        let secured = transport.handshake(socket, reported_peer, activity, &shared.limits);
         let (wire, peer) = with_deadline(secured, deadline, client, shared).await?;
         drive(wire, peer, shared, activity, Some(&slot)).await;
         Some(())
@@ -275,7 +275,7 @@ async fn drive<S: HttpService>(
     // HTTP/2 has no `Connection: close`. A request uses this to have the loop below send GOAWAY
     // instead.
     let go_away = Notify::new();
-    let is_first = AtomicBool::new(true);
+    let is_before_first_request = AtomicBool::new(true);
     let service = service_fn(|request: Request<Incoming>| {
         if request.version() == Version::HTTP_2 && shared.is_draining() {
             go_away.notify_one();
@@ -285,7 +285,7 @@ async fn drive<S: HttpService>(
         if let Some(certificates) = &certificates {
             head.extensions.insert(Arc::clone(certificates));
         }
-        if is_first.swap(false, Ordering::Relaxed) {
+        if is_before_first_request.swap(false, Ordering::Relaxed) {
             head.extensions.insert(AcceptedAt(activity.began));
         }
         let arrived = *activity.input_arrived.lock();
@@ -337,7 +337,7 @@ async fn drive<S: HttpService>(
         // although its client may already have sent the whole request.
         let is_next_arriving =
             !activity.has_requests() && (activity.has_partial_head() || socket.has_waiting_input());
-        if is_first.load(Ordering::Relaxed) || is_next_arriving {
+        if is_before_first_request.load(Ordering::Relaxed) || is_next_arriving {
             sleep(shared.stop_grace()).await;
         }
     });
@@ -359,7 +359,7 @@ async fn drive<S: HttpService>(
             () = stopped.as_mut(), if !stopping => {
                 // No request has begun. Close at once, because hyper's graceful shutdown would wait
                 // for the rest of the first request's headers.
-                if is_first.load(Ordering::Relaxed) && !activity.is_h2() {
+                if is_before_first_request.load(Ordering::Relaxed) && !activity.is_h2() {
                     return;
                 }
                 stopping = true;
@@ -413,7 +413,7 @@ async fn handle_request<S: HttpService>(
     let expects_continue = head.headers.contains_key(EXPECT);
     // hyper sends no `100 Continue` for an empty body. If botocore gets a response without the 100
     // that it expects, it misreads the next response on the same connection and hangs.
-    let never_continued = expects_continue && incoming.is_end_stream();
+    let continue_not_sent = expects_continue && incoming.is_end_stream();
     let body_len = incoming.size_hint().upper();
     let (body, state) = RequestBody::new(incoming, &shared.limits);
     exchange.set_body(Arc::clone(&state));
@@ -450,17 +450,17 @@ async fn handle_request<S: HttpService>(
             call(&*shared.service, Request::from_parts(head, body), id).await
         }
     };
-    let unread = !finish_body(&state, expects_continue).await;
+    let has_unread_body = !finish_body(&state, expects_continue).await;
     let date = shared.dates.at(SystemTime::now());
     response.headers_mut().insert(DATE, date);
     if version < Version::HTTP_2
-        && (unread
-            || never_continued
+        && (has_unread_body
+            || continue_not_sent
             || !has_slot
             || shared.is_draining()
             || !shared.may_keep_buffer(activity, body_len))
     {
-        if unread {
+        if has_unread_body {
             activity.set_unread_input();
         }
         response

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_time_of_day_also_after_the_clock_went_back() {
+    fn date_follows_the_clock_even_when_it_is_set_back() {
         let dates = DateCache::new();
         let noon = UNIX_EPOCH + Duration::from_secs(784_122_720);
         let hour = Duration::from_secs(3600);

@@ -116,9 +116,11 @@ impl Proxies {
 /// trusted proxy may pass on the address twice, as HAProxy does with `send-proxy` and `option
 /// forwardfor`.
 fn names_another_client(hops: &[forwarded::Hop], client: Peer) -> bool {
-    let own = client.address.ip().to_canonical();
-    hops.iter()
-        .any(|hop| hop.address.is_none_or(|it| it.ip().to_canonical() != own))
+    let client_ip = client.address.ip().to_canonical();
+    hops.iter().any(|hop| {
+        hop.address
+            .is_none_or(|it| it.ip().to_canonical() != client_ip)
+    })
 }
 
 /// A request extension that marks the client's address as unknown: the request came through a proxy

@@ -206,12 +206,12 @@ impl Tls {
         loop {
             ticks.tick().await;
             let tls = self.clone();
-            let Ok(found) = tokio::task::spawn_blocking(move || tls.reload()).await else {
+            let Ok(reload_result) = tokio::task::spawn_blocking(move || tls.reload()).await else {
                 continue;
             };
             let was_unreadable = unreadable;
-            unreadable = matches!(found, Err(TlsError::Unreadable { .. }));
-            match found {
+            unreadable = matches!(reload_result, Err(TlsError::Unreadable { .. }));
+            match reload_result {
                 Ok(Reloaded::Unchanged) => {}
                 Ok(Reloaded::Replaced) if self.is_replaced() => warn!(
                     "ignoring the changed TLS files: the certificate of the last `holdfast admin https set` overrides them"

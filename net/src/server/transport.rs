@@ -106,18 +106,18 @@ impl Transport {
     pub(super) async fn handshake(
         &self,
         socket: Socket,
-        announced: Peer,
+        reported_peer: Peer,
         activity: &Arc<Activity>,
         limits: &Limits,
     ) -> Result<(Wire, Peer), TransportError> {
         let activity = Arc::clone(activity);
         let tls = match &self.tls {
             Some(tls) if !tls.is_optional || socket.peek().await? == Some(TLS_HANDSHAKE) => tls,
-            _ => return Ok((Wire::plain(socket, activity), announced)),
+            _ => return Ok((Wire::plain(socket, activity), reported_peer)),
         };
         let mut stream = tls.accept(Buffered::new(socket)).await?;
         let (_, session) = stream.get_mut();
-        if !self.proxies.is_trusted_proxy(announced.address) {
+        if !self.proxies.is_trusted_proxy(reported_peer.address) {
             let is_tls_1_2 = session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_2);
             activity
                 .tls_version
@@ -130,7 +130,7 @@ impl Transport {
         }
         let peer = Peer {
             scheme: Scheme::Https,
-            ..announced
+            ..reported_peer
         };
         Ok((Wire::tls(stream, activity), peer))
     }

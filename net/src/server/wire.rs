@@ -81,7 +81,7 @@ impl AsyncRead for Wire {
         let this = &mut *self;
         ready!(match &mut this.stream {
             Stream::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
-            Stream::Tls(tls) => poll_read_some(tls, &mut this.read_error, cx, buf),
+            Stream::Tls(tls) => poll_read_bounded(tls, &mut this.read_error, cx, buf),
         })?;
         self.activity.received(&buf.filled()[before..]);
         Poll::Ready(Ok(()))
@@ -94,7 +94,7 @@ impl AsyncRead for Wire {
 const TLS_READ_BYTES: usize = 64 << 10;
 
 /// Reads about [`TLS_READ_BYTES`] at most.
-fn poll_read_some(
+fn poll_read_bounded(
     tls: &mut (impl AsyncBufRead + Unpin),
     later_error: &mut Option<io::Error>,
     cx: &mut Context<'_>,

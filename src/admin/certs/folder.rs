@@ -182,11 +182,11 @@ impl CertsFolder {
         let mut renewed = Vec::new();
         if let Some(authority) = self.authority()? {
             for holder in self.holders()? {
-                let needs_one = self.certificate(&holder)?.as_ref().is_none_or(&is_due);
-                if needs_one {
+                let needs_certificate = self.certificate(&holder)?.as_ref().is_none_or(&is_due);
+                if needs_certificate {
                     self.issue(&authority, &holder)?;
                 }
-                if add_renewer(&authority, &holder)? || needs_one {
+                if add_renewer(&authority, &holder)? || needs_certificate {
                     renewed.push(holder);
                 }
             }

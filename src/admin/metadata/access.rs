@@ -114,12 +114,12 @@ fn newer_states(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState
             ];
             let files = files.into_iter().flatten().filter(|it| it.exists());
             let files = files.map(NewerState::File);
-            let aside = data
+            let set_aside_paths = data
                 .into_iter()
                 .flat_map(|it| set_aside_databases(&it.database()));
             let newer_states = files.chain(args.into.as_ref().map(server));
             newer_states
-                .chain(aside.map(NewerState::SetAside))
+                .chain(set_aside_paths.map(NewerState::SetAside))
                 .collect()
         }
     }

@@ -104,7 +104,7 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
             bail!("no reachable drive has a manifest of such a backup, or a journal of PostgreSQL")
         }
         _ => {
-            let rebuilt = from_journal(&*files, survey, until_ms, &to, as_json).await;
+            let rebuilt = recover_from_journal(&*files, survey, until_ms, &to, as_json).await;
             if let (Err(_), Some(manifest)) = (&rebuilt, manifest) {
                 eprintln!(
                     "`--id {}` recovers the backup of {}.",
@@ -174,7 +174,7 @@ fn choose_point<'p>(
     if has_chosen || points.iter().all(is_decided) {
         return Ok(None);
     }
-    let offers = points.iter().map(|it| {
+    let options = points.iter().map(|it| {
         format!(
             "  --point {}  everything up to {}, before {}\n",
             it.name(),
@@ -184,11 +184,11 @@ fn choose_point<'p>(
     });
     bail!(
         "the database has lost rows, so its newest state may not be the best. Add one of:\n{}  --latest  the newest state, without the lost rows",
-        String::from_iter(offers)
+        String::from_iter(options)
     )
 }
 
-async fn from_journal(
+async fn recover_from_journal(
     files: &dyn JournalStore,
     survey: Survey,
     until_ms: u64,

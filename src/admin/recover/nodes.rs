@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_named_with_or_without_its_address() {
+    fn node_argument_is_parsed_with_or_without_an_address() {
         let named = |text: &str| {
             let NamedNode(node) = text.parse()?;
             Ok::<_, anyhow::Error>((node.name, node.address.to_string()))

@@ -84,12 +84,13 @@ impl DatabaseSecrets {
         plan: &Plan,
         forgotten: &[String],
     ) -> anyhow::Result<()> {
-        let mut new = plan.database_machines();
-        new.retain(|it| forgotten.contains(&it.name) || !self.0.contains_key(&file_names(it)[0]));
-        if new.is_empty() {
+        let mut new_servers = plan.database_machines();
+        new_servers
+            .retain(|it| forgotten.contains(&it.name) || !self.0.contains_key(&file_names(it)[0]));
+        if new_servers.is_empty() {
             return Ok(());
         }
-        let (certificates, mut replacement) = (certificates(&new)?, self.replacement());
+        let (certificates, mut replacement) = (certificates(&new_servers)?, self.replacement());
         if replacement.stage != Stage::Done {
             replacement.add_certificates(&certificates);
             replacement.save(folder)?;
@@ -177,20 +178,17 @@ impl DatabaseSecrets {
             ("@PRIORITY@", plan.priority(machine).to_string()),
             ("@REVISION@", revision),
             ("@CLUSTER_ID@", plan.id.to_string()),
-            ("@ETCD_MEMBERS@", for_each_server(plan, ",", member)),
+            ("@ETCD_MEMBERS@", join_servers(plan, ",", member)),
             ("@ETCD_TIMING@\n", failover::etcd_timing(plan).to_owned()),
             (
                 "@ETCD_HOSTS@",
                 failover::etcd_hosts(
                     plan,
                     machine,
-                    &for_each_server(plan, ", ", |it| format!("\"{}:2379\"", it.host())),
+                    &join_servers(plan, ", ", |it| format!("\"{}:2379\"", it.host())),
                 ),
             ),
-            (
-                "@DATABASE_MACHINE_RULES@",
-                for_each_server(plan, "\n", rules),
-            ),
+            ("@DATABASE_MACHINE_RULES@", join_servers(plan, "\n", rules)),
             ("@MAX_CONNECTIONS@", MAX_CONNECTIONS.to_string()),
             ("@HOLDFAST_PASSWORD@", holdfast),
             ("@SUPERUSER_PASSWORD@", superuser),
@@ -204,7 +202,7 @@ pub(super) fn url(plan: &Plan, secrets: &DatabaseSecrets) -> String {
     format!(
         "postgres://holdfast:{}@{}/holdfast?sslmode=verify-ca&sslrootcert=/etc/holdfast/database-authority.pem",
         secrets.0[PASSWORDS[0]],
-        for_each_server(plan, ",", |it| format!("{}:5432", it.host()))
+        join_servers(plan, ",", |it| format!("{}:5432", it.host()))
     )
 }
 
@@ -223,7 +221,7 @@ pub(super) fn with_servers(url: &str, plan: &Plan) -> Option<String> {
         .chain([application.as_str()])
         .collect::<Vec<_>>()
         .join("&");
-    let hosts = for_each_server(plan, ",", |it| format!("{}:5432", it.host()));
+    let hosts = join_servers(plan, ",", |it| format!("{}:5432", it.host()));
     Some(format!("{user}@{hosts}/{database}?{query}"))
 }
 
@@ -234,12 +232,12 @@ pub(super) fn servers_setting(plan: &Plan) -> String {
         format!(r#"{{ name = "{name}", region = "{region}", host = "{host}:5432" }}"#)
     };
     match plan.has_database_sites() {
-        true => format!("servers = [{}]\n", for_each_server(plan, ", ", server)),
+        true => format!("servers = [{}]\n", join_servers(plan, ", ", server)),
         false => String::new(),
     }
 }
 
-fn for_each_server(plan: &Plan, separator: &str, text: impl Fn(&Machine) -> String) -> String {
+fn join_servers(plan: &Plan, separator: &str, text: impl Fn(&Machine) -> String) -> String {
     let texts: Vec<_> = plan.database_machines().into_iter().map(text).collect();
     texts.join(separator)
 }

@@ -85,7 +85,7 @@ impl Edge {
     ) -> anyhow::Result<Self> {
         let mut edge = saved.map(|it| it.edge.clone()).unwrap_or_default();
         edge.minio_compat = args.minio_compat.unwrap_or(edge.minio_compat);
-        let (regions, mut named) = (plan.regions(), BTreeSet::new());
+        let (regions, mut regions_given) = (plan.regions(), BTreeSet::new());
         edge.addresses
             .retain(|name, _| regions.iter().any(|it| it.as_str() == name));
         for arg in &args.addresses {
@@ -98,7 +98,7 @@ impl Edge {
                 }
             };
             ensure!(
-                named.insert(region),
+                regions_given.insert(region),
                 "--address is given twice for the region {region}"
             );
             match arg.address.clone() {
@@ -107,14 +107,15 @@ impl Edge {
             };
         }
         address::check(&edge.addresses, &plan.machines)?;
-        let has_pair = !args.https.is_empty();
-        let chooses_own = args.own_https || (saved.is_none() && !has_pair && !args.plain_http);
-        if chooses_own || has_pair || args.plain_http {
-            (edge.https, edge.own_https) = (!args.plain_http, chooses_own);
+        let has_user_certificate = !args.https.is_empty();
+        let chooses_own_authority =
+            args.own_https || (saved.is_none() && !has_user_certificate && !args.plain_http);
+        if chooses_own_authority || has_user_certificate || args.plain_http {
+            (edge.https, edge.own_https) = (!args.plain_http, chooses_own_authority);
             edge.own_https_ms = args.own_https.then(holdfast_admin_cli::text::dates::now_ms);
         }
         if edge.own_https {
-            let creation = match chooses_own {
+            let creation = match chooses_own_authority {
                 true => Creation::Allowed,
                 false => Creation::Refused,
             };
@@ -152,7 +153,7 @@ impl Edge {
 
     /// Returns the hosts for a machine's certificate. They include the names of all regions,
     /// because a failed region's name may be pointed at this machine.
-    fn own_hosts(&self, machine: &Machine) -> Vec<String> {
+    fn certificate_hosts(&self, machine: &Machine) -> Vec<String> {
         let mut hosts = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
         hosts.insert(machine.address.to_string());
         for address in self.addresses.values() {
@@ -269,7 +270,7 @@ pub(super) fn add_files(
     let (edge, path) = (&plan.edge, format!("etc/holdfast/{HTTPS_PAIR_FILE}"));
     let file = folder_of(out, machine).join(&path);
     if let Some(own) = &edge.own {
-        let hosts = edge.own_hosts(machine);
+        let hosts = edge.certificate_hosts(machine);
         files.add(&path, &own.machine_pem(&file, &hosts, edge.own_https_ms)?);
     } else if let Some(pem) = &edge.pem {
         files.add(&path, pem);

@@ -218,8 +218,8 @@ fn cluster_file(plan: &Plan) -> String {
     }
     let layout = plan.layout;
     let copies = regions.iter().map(|region| match plan.layout_in(region) {
-        own if own == layout => region.to_string(),
-        own => format!("{region}={own}"),
+        region_layout if region_layout == layout => region.to_string(),
+        region_layout => format!("{region}={region_layout}"),
     });
     let copies = match regions.len() {
         1 => String::new(),

@@ -222,15 +222,15 @@ impl<'a> Topology<'a> {
     /// drives and database role. Failures are simulated only for these, because checking every pair
     /// would take minutes in a cluster of a hundred machines.
     fn sample_drives(&self) -> BTreeSet<DriveId> {
-        let mut seen = BTreeMap::new();
+        let mut count_by_kind = BTreeMap::new();
         let mut samples = BTreeSet::new();
         for machine in self.machines {
             let kind = (&machine.zone, machine.drives.len(), machine.database);
-            let count = seen.entry(kind).or_insert(0);
+            let count = count_by_kind.entry(kind).or_insert(0);
             *count += 1;
             if *count <= 2 {
-                let own = self.drives.iter().filter(|it| it.node == machine.name);
-                samples.extend(own.map(|it| it.id));
+                let machine_drives = self.drives.iter().filter(|it| it.node == machine.name);
+                samples.extend(machine_drives.map(|it| it.id));
             }
         }
         samples

@@ -185,7 +185,7 @@ fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
 /// Returns `environment` with the root key of the machine with the newest plan, and the master keys
 /// of all machines.
 fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
-    let mut used = Vec::from_iter(
+    let mut environments = Vec::from_iter(
         sources
             .iter()
             .map(|it| it.environment.as_str())
@@ -193,15 +193,15 @@ fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
     );
     let mut environment = environment.to_owned();
     for name in ["HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"] {
-        let value = variable(used.first().copied().unwrap_or_default(), name);
+        let value = variable(environments.first().copied().unwrap_or_default(), name);
         if !value.is_empty() && value != variable(&environment, name) {
             environment = with_variable(&environment, name, &shell_word(&value));
         }
     }
     // Halfway through a rotation of the master key, only some machines have the new key. Take the
     // longest list first, which begins with that key.
-    used.sort_by_key(|it| std::cmp::Reverse(master_keys(it).len()));
-    let listed = Vec::from_iter(used.into_iter().flat_map(master_keys));
+    environments.sort_by_key(|it| std::cmp::Reverse(master_keys(it).len()));
+    let listed = Vec::from_iter(environments.into_iter().flat_map(master_keys));
     let keys = distinct(listed.iter().map(String::as_str));
     match keys.is_empty() || keys == master_keys(&environment) {
         true => environment,

@@ -41,8 +41,8 @@ pub(super) struct RegionLayout(#[serde(with = "layout_text")] Layout);
 
 impl Plan {
     pub(super) fn layout_in(&self, region: &Region) -> Layout {
-        let own = self.region_layouts.get(region.as_str());
-        own.map_or(self.layout, |it| it.0)
+        let region_layout = self.region_layouts.get(region.as_str());
+        region_layout.map_or(self.layout, |it| it.0)
     }
 
     /// Checks the region that an option names.
@@ -124,9 +124,9 @@ pub(super) fn layouts(
     let mut all = Vec::new();
     for group in &groups {
         let (region, topology) = (&group[0].region, Topology::new(group, protect));
-        let is_by_zone = protect == FailureDomain::Zone;
+        let protects_zones = protect == FailureDomain::Zone;
         ensure!(
-            !is_by_zone || topology.zones() >= 3,
+            !protects_zones || topology.zones() >= 3,
             "--protect zone needs three zones in {region}: add machines with `,zone=NAME`, or use --protect node"
         );
         let given_for = |region| args.iter().rfind(|it| it.region.as_ref() == region);
@@ -140,7 +140,7 @@ pub(super) fn layouts(
             topology.fits(layout),
             "the machines of {region} can't store the layout {layout} so that it survives the loss of one {}. \
              Use {}",
-            if is_by_zone { "zone" } else { "of them" },
+            if protects_zones { "zone" } else { "of them" },
             layout_option(groups.len(), region, topology.propose())
         );
         all.push((region.to_string(), RegionLayout(layout)));

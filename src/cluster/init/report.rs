@@ -30,7 +30,11 @@ pub(super) fn proposal(plan: &Plan, saved: Option<&Plan>) -> String {
                 .to_owned(),
         );
     }
-    parts.extend(saved.into_iter().flat_map(|saved| removals(plan, saved)));
+    parts.extend(
+        saved
+            .into_iter()
+            .flat_map(|saved| removal_notes(plan, saved)),
+    );
     parts.extend(saved.and_then(|saved| sites::server_changes(plan, saved)));
     parts.join("\n\n") + "\n"
 }
@@ -39,9 +43,12 @@ fn region(plan: &Plan, machines: &[Machine]) -> String {
     let (region, topology) = (&machines[0].region, Topology::new(machines, plan.protect));
     let layout = plan.layout_in(region);
     let option = |layout| regions::layout_option(plan.regions().len(), region, layout);
-    let mut parts = vec![cost(layout, &topology), failures(plan, layout, &topology)];
+    let mut parts = vec![
+        cost_text(layout, &topology),
+        failures(plan, layout, &topology),
+    ];
     parts.extend(layout_advice(layout, &topology, option));
-    parts.extend(unequal_machines(layout, machines));
+    parts.extend(unequal_machines_warning(layout, machines));
     parts.join("\n\n")
 }
 
@@ -102,7 +109,7 @@ fn machines(plan: &Plan) -> String {
     table(&header, rows)
 }
 
-fn cost(layout: Layout, topology: &Topology<'_>) -> String {
+fn cost_text(layout: Layout, topology: &Topology<'_>) -> String {
     let small = SizeRule::new(layout).layout_for(1).width();
     let shape = match layout {
         Layout::Copies { n } => format!("{n} copies of each object"),
@@ -202,11 +209,11 @@ fn layout_advice(
 
 /// Warns if the machines have unequal numbers of drives, and there are no more machines than an
 /// object has fragments. Then even the smallest machine stores a fragment of every object.
-fn unequal_machines(layout: Layout, machines: &[Machine]) -> Option<String> {
+fn unequal_machines_warning(layout: Layout, machines: &[Machine]) -> Option<String> {
     let smallest = machines.iter().min_by_key(|it| it.drives.len())?;
     let is_larger = |it: &Machine| it.drives.len() > smallest.drives.len();
-    let is_few = machines.len() <= usize::from(layout.width());
-    (is_few && machines.iter().any(is_larger)).then(|| {
+    let has_few_machines = machines.len() <= usize::from(layout.width());
+    (has_few_machines && machines.iter().any(is_larger)).then(|| {
         format!(
             "The table holds while all machines have free space, and {} has the fewest drives. Once it is full, the\n\
              loss of one machine may stop writes, and the loss of another drive may then lose data.",
@@ -215,7 +222,7 @@ fn unequal_machines(layout: Layout, machines: &[Machine]) -> Option<String> {
     })
 }
 
-fn removals(plan: &Plan, saved: &Plan) -> Vec<String> {
+fn removal_notes(plan: &Plan, saved: &Plan) -> Vec<String> {
     let mut notes = Vec::new();
     for old in saved.nodes() {
         let name = &old.name;

@@ -170,12 +170,12 @@ pub(super) fn choose(machines: &mut [Machine], args: &[MachineArg]) -> anyhow::R
                 requested_role(it) == Some(false),
             )
         });
-        let wanted = at_site
+        let requested_count = at_site
             .iter()
             .filter(|it| requested_role(it) == Some(true))
             .count();
         ensure!(
-            wanted <= 1 && requested_role(at_site[0]) != Some(false),
+            requested_count <= 1 && requested_role(at_site[0]) != Some(false),
             "{site} needs exactly one database server, so that each commit reaches another site: \
              add `,database` to one of its machines"
         );
@@ -198,9 +198,9 @@ fn fill_one_site(
                 .filter(|it| it.database && it.zone == zone)
                 .count()
         };
-        let free = (0..machines.len())
+        let candidates = (0..machines.len())
             .filter(|&index| !machines[index].database && is_allowed(&machines[index]));
-        let Some(index) = free.min_by_key(|&index| servers_in(&machines[index].zone)) else {
+        let Some(index) = candidates.min_by_key(|&index| servers_in(&machines[index].zone)) else {
             bail!("one region needs three database servers: add a machine, or omit `,no-database`");
         };
         machines[index].database = true;

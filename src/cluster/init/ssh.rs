@@ -140,10 +140,11 @@ impl Host<'_> {
             return Ok(self);
         }
         let destination = self.destination.clone();
-        let (mut known, mut refusal) = (self.ssh.password.borrow().clone(), String::new());
+        let (mut cached_password, mut refusal) =
+            (self.ssh.password.borrow().clone(), String::new());
         for _ in 0..PASSWORD_ATTEMPTS {
             let prompt = format!("{refusal}The password for sudo on {destination}: ");
-            let password = known
+            let password = cached_password
                 .take()
                 .map_or_else(|| rpassword::prompt_password(prompt), Ok);
             let password = password.with_context(|| {
@@ -256,7 +257,7 @@ impl Host<'_> {
 impl Drop for Host<'_> {
     fn drop(&mut self) {
         let mut ssh = self.ssh.command();
-        let _ends_by_itself = ssh.args(["-O", "exit", &self.destination]).output();
+        let _ignored = ssh.args(["-O", "exit", &self.destination]).output();
     }
 }
 

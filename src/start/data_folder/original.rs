@@ -34,16 +34,18 @@ pub(crate) async fn last_served(
 ) -> anyhow::Result<LastServed> {
     let recorded = metadata.setting(SETTING).await?;
     let recorded = recorded.filter(|path| !path.is_empty()).map(PathBuf::from);
-    let Some(last) = recorded.or_else(|| derive_from_drives(data, known)) else {
+    let Some(last_folder) = recorded.or_else(|| derive_from_drives(data, known)) else {
         return Ok(LastServed::Here);
     };
-    Ok(if last == data.root() || same_folder(&last, data.root()) {
-        LastServed::Here
-    } else if has_store(&last, cluster, metadata.is_embedded()) {
-        LastServed::CopyOf(last)
-    } else {
-        LastServed::Moved(last)
-    })
+    Ok(
+        if last_folder == data.root() || same_folder(&last_folder, data.root()) {
+            LastServed::Here
+        } else if has_store(&last_folder, cluster, metadata.is_embedded()) {
+            LastServed::CopyOf(last_folder)
+        } else {
+            LastServed::Moved(last_folder)
+        },
+    )
 }
 
 /// Records that the store is served from this folder. Call this only after the metadata has the
@@ -66,9 +68,9 @@ pub(crate) async fn record_data_folder(
 /// Derives the data folder from the recorded drives' paths. Returns `None` if it is this folder or
 /// can't be determined.
 fn derive_from_drives(data: &DataFolder, known: &[Drive]) -> Option<PathBuf> {
-    let own = data.drives();
+    let drives_folder = data.drives();
     let paths = || known.iter().map(|drive| Path::new(&drive.path));
-    if paths().any(|path| path.starts_with(&own)) {
+    if paths().any(|path| path.starts_with(&drives_folder)) {
         return None;
     }
     paths()

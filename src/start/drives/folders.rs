@@ -83,8 +83,8 @@ fn count_numbered(root: &Path, requested: &RequestedSettings) -> u16 {
         (*path == drive_folder(root, number)).then_some(number)
     };
     let numbers: Vec<u16> = paths_in(&drives).iter().filter_map(number_of).collect();
-    let own_disk = disk_of(&drives).ok();
-    let is_mounted = |&number: &u16| disk_of(&drive_folder(root, number)).ok() != own_disk;
+    let parent_disk = disk_of(&drives).ok();
+    let is_mounted = |&number: &u16| disk_of(&drive_folder(root, number)).ok() != parent_disk;
     match numbers.iter().max() {
         Some(_) if !numbers.iter().any(is_mounted) => DEFAULT_DRIVES,
         Some(&highest) if requested.shared_disk => highest.max(DEFAULT_DRIVES),
@@ -157,10 +157,11 @@ fn disk_under(path: &Path) -> anyhow::Result<DiskId> {
 /// server's secrets in any case.
 pub(crate) fn shares_disk_with_some_drives(root: &Path, drives: &[PathBuf]) -> bool {
     let disk_of = |path: &Path| disk_under(&real_path(path)).ok();
-    let Some(own) = disk_of(root) else {
+    let Some(data_disk) = disk_of(root) else {
         return false;
     };
-    let is_on_same_disk = |path: &Path| disk_of(path).is_some_and(|it| it.shares_disk_with(&own));
+    let is_on_same_disk =
+        |path: &Path| disk_of(path).is_some_and(|it| it.shares_disk_with(&data_disk));
     let on_same_disk = drives.iter().filter(|it| is_on_same_disk(it)).count();
     (1..drives.len()).contains(&on_same_disk) && !is_on_same_disk(Path::new("/"))
 }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_steady_clock_goes_on_and_both_are_in_milliseconds() {
+    fn the_monotonic_clock_advances_and_both_clocks_use_milliseconds() {
         let clock = MachineClock::default();
         let (steady, shown) = (clock.steady_ms().unwrap(), clock.now_ms());
         std::thread::sleep(Duration::from_millis(20));

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_of_the_machine_and_its_groups_counts() {
+    fn available_memory_is_the_lowest_machine_or_cgroup_limit() {
         assert_eq!(available(&[]), 8000 * 1024);
         let service = [
             ("proc/self/cgroup", "0::/system.slice/holdfast.service\n"),

@@ -178,10 +178,10 @@ impl RemoteStore {
     /// Returns the drives outside the region to which this handle is restricted.
     pub fn drives_in_other_regions(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.drive_states.read().drives);
-        let hidden = drives
+        let other_drives = drives
             .iter()
             .filter(|drive| !self.includes_region(&drive.region));
-        hidden.cloned().collect()
+        other_drives.cloned().collect()
     }
 
     /// Whether this handle lists the drives and nodes of `region`.
@@ -222,8 +222,8 @@ impl RemoteStore {
     /// Polls the state of every node. Should be called about once a second.
     #[boxed]
     pub async fn look(&self) {
-        let mut began = self.shared.polled_at.lock().await;
-        *began = Some(Instant::now());
+        let mut polled_at = self.shared.polled_at.lock().await;
+        *polled_at = Some(Instant::now());
         self.poll_all().await;
     }
 
@@ -239,7 +239,7 @@ impl RemoteStore {
     }
 
     async fn poll_all(&self) {
-        let (request, links) = {
+        let (polled_members, links) = {
             let links = self.shared.links.read();
             let members = Arc::clone(&self.shared.members.read());
             (members, links.values().cloned().collect::<Vec<_>>())
@@ -247,7 +247,7 @@ impl RemoteStore {
         join_all(links.iter().map(|link| link.poll())).await;
         let members = Arc::clone(&self.shared.members.read());
         *self.shared.drive_states.write() = Arc::new(DriveStates {
-            members: request,
+            members: polled_members,
             ..DriveStates::of(&members, &links, &self.shared.zones)
         });
         for link in links.into_iter().filter(|link| link.last_poll_succeeded()) {
@@ -303,13 +303,13 @@ impl RemoteStore {
     /// Returns the seconds until each peer certificate expires: this process's own (with the name
     /// `None`), and that of each responding node.
     pub fn certificates(&self) -> Vec<(Option<String>, u64)> {
-        let own = self.shared.peers.certificate_seconds_left();
-        let own = own.map(|seconds| (None, seconds));
+        let own_certificate = self.shared.peers.certificate_seconds_left();
+        let own_certificate = own_certificate.map(|seconds| (None, seconds));
         let nodes = self.nodes().into_iter().filter_map(|(node, view)| {
             let seconds = view.ok()?.certificate_seconds?;
             Some((Some(node.name), seconds))
         });
-        own.into_iter().chain(nodes).collect()
+        own_certificate.into_iter().chain(nodes).collect()
     }
 
     /// Requests the status of a node, which need not be a member.
@@ -354,7 +354,7 @@ impl RemoteStore {
             })
             .map(|(name, link)| (name.clone(), Arc::clone(link)))
             .collect();
-        let request = links.into_iter().map(async |(name, link)| {
+        let requests = links.into_iter().map(async |(name, link)| {
             // A node that does not respond must not delay the others. It is queried again in the
             // next round.
             let found = timeout(FINDINGS_DEADLINE, link.read_json("findings")).await;
@@ -363,7 +363,7 @@ impl RemoteStore {
                 found.map_or_else(|_| Vec::new(), Result::unwrap_or_default),
             )
         });
-        let mut found: Vec<(String, Vec<BadFragment>)> = join_all(request).await;
+        let mut found: Vec<(String, Vec<BadFragment>)> = join_all(requests).await;
         found.retain(|(_, bad)| !bad.is_empty());
         found
     }
@@ -394,7 +394,7 @@ impl RemoteStore {
                 FINDINGS_DEADLINE,
                 link.post_json::<()>("assessment", &assessment),
             );
-            let _repeated_soon = sent.await;
+            let _ignored = sent.await;
         }
     }
 
@@ -486,8 +486,8 @@ impl FragmentStore for RemoteStore {
         count: u64,
     ) -> Result<Prefetched, StoreError> {
         let link = self.link(drive)?;
-        let own = self.own_store(&link, Method::GET, drive, &header.id);
-        if let Some(store) = own.await? {
+        let local_store = self.own_store(&link, Method::GET, drive, &header.id);
+        if let Some(store) = local_store.await? {
             return store.prefetch(drive, header, first, count).await;
         }
         let path = fragment_path(drive, &header.id);
@@ -530,14 +530,14 @@ impl FragmentStore for RemoteStore {
         headers: &[FragmentHeader],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let wanted: Vec<_> = headers.iter().map(WantedFragment::of).collect();
-        let sent = serde_json::to_vec(&wanted).expect("texts and numbers are JSON");
+        let body = serde_json::to_vec(&wanted).expect("texts and numbers are JSON");
         let path = format!("/v{PROTOCOL}/drives/{drive}/reads");
         let DriveRoute { link, zone } = self.route_to(drive)?;
         let request = link.send(
             Method::POST,
             &path,
             |_| {},
-            OutgoingBody::Buffered(sent.into()),
+            OutgoingBody::Buffered(body.into()),
         );
         let response = match request.await {
             Ok(response) => response,
@@ -701,11 +701,11 @@ impl FragmentStore for RemoteStore {
     }
 
     async fn probe_offline_drives(&self) {
-        let request = Instant::now();
-        let mut began = self.shared.polled_at.lock().await;
+        let requested_at = Instant::now();
+        let mut polled_at = self.shared.polled_at.lock().await;
         // Concurrent callers that waited here share the result of one poll.
-        if began.is_none_or(|began| began < request) {
-            *began = Some(Instant::now());
+        if polled_at.is_none_or(|polled_at| polled_at < requested_at) {
+            *polled_at = Some(Instant::now());
             self.poll_all().await;
         }
     }
@@ -739,10 +739,10 @@ impl RequestError {
     fn into_store_error(self, drive: DriveId, id: &FragmentId) -> StoreError {
         match self {
             Self::Failed(failure) => failure.into_store_error(drive, id),
-            Self::NodeUnreachable(unreached) => StoreError::Unavailable {
+            Self::NodeUnreachable(error) => StoreError::Unavailable {
                 drive,
                 state: DriveState::NotResponding,
-                reason: unreached.to_string(),
+                reason: error.to_string(),
             },
         }
     }

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn blocks_come_out_whole_however_they_are_cut() {
+    async fn blocks_are_reassembled_from_pieces_of_any_size() {
         let blocks = ["first", "", "the third"].map(Bytes::from);
         let mut sent = Vec::new();
         for (number, block) in (0..).zip(&blocks) {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pooled_block_has_the_checksum_that_the_protocol_states() {
+    async fn pooled_buffers_use_the_protocol_checksum() {
         let block: Vec<u8> = (0..Buffer::CACHED_CRC_LEN)
             .map(|at| (at % 251) as u8)
             .collect();
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_block_that_was_changed_or_moved_is_not_taken() {
+    async fn corrupted_or_misnumbered_blocks_are_rejected() {
         let mut sent = checksum(4, &"block".into()).to_vec();
         sent.extend_from_slice(b"block");
         let moved = Frames::new(in_pieces(&sent, 64)).block(5, 5).await;

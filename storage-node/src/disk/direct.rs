@@ -18,7 +18,7 @@ pub(super) fn write(file: &File, pieces: &[Bytes], offset: u64) -> io::Result<us
     let pages = pages(pieces);
     let mut slices: Vec<IoSlice<'_>> = pages.iter().map(|it| IoSlice::new(it)).collect();
     slices.retain(|slice| !slice.is_empty());
-    directly(file, || pwritev(file, &slices, offset))
+    with_o_direct(file, || pwritev(file, &slices, offset))
 }
 
 /// Reads into the leading whole, aligned pages of `pieces` and returns the number of bytes read.
@@ -31,20 +31,20 @@ pub(super) fn read(file: &File, pieces: &mut [Buffer], offset: u64) -> io::Resul
             break;
         }
     }
-    directly(file, || preadv(file, &mut slices, offset))
+    with_o_direct(file, || preadv(file, &mut slices, offset))
 }
 
 /// Runs `call` with `O_DIRECT` set on the file. Returns 0 bytes if direct I/O is refused or
 /// interrupted.
-fn directly(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Result<usize> {
+fn with_o_direct(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Result<usize> {
     if fcntl_setfl(file, OFlags::DIRECT).is_err() {
         return Ok(0);
     }
-    let done = call();
+    let result = call();
     fcntl_setfl(file, OFlags::empty())?;
-    match done {
+    match result {
         Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::INTR) => Ok(0),
-        done => Ok(done?),
+        result => Ok(result?),
     }
 }
 
@@ -55,7 +55,7 @@ fn pages(pieces: &[Bytes]) -> Vec<Bytes> {
     for run in pieces.chunk_by(|one, next| !is_aligned(one) && !is_aligned(next)) {
         let aligned = match run {
             [piece] if is_aligned(piece) => piece.clone(),
-            _ => joined(run),
+            _ => concat_aligned(run),
         };
         pages.push(aligned.slice(..aligned.len() / PAGE * PAGE));
         if !aligned.len().is_multiple_of(PAGE) {
@@ -65,7 +65,7 @@ fn pages(pieces: &[Bytes]) -> Vec<Bytes> {
     pages
 }
 
-fn joined(pieces: &[Bytes]) -> Bytes {
+fn concat_aligned(pieces: &[Bytes]) -> Bytes {
     let mut buffer = Buffer::aligned(pieces.iter().map(Bytes::len).sum());
     let mut filled = 0;
     for piece in pieces {
@@ -80,12 +80,12 @@ mod tests {
     use super::{Buffer, Bytes, PAGE, pages};
     use crate::disk::{Cache, Disk as _, RealDisk};
 
-    fn piece(skew: usize, len: usize) -> Bytes {
-        let mut buffer = Buffer::aligned(skew + len);
+    fn piece(misalignment: usize, len: usize) -> Bytes {
+        let mut buffer = Buffer::aligned(misalignment + len);
         for (at, byte) in buffer.iter_mut().enumerate() {
             *byte = ((at + len) % 251) as u8;
         }
-        buffer.freeze().slice(skew..)
+        buffer.freeze().slice(misalignment..)
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl<D: Disk> ReadOnlyDisk<D> {
     }
 }
 
-fn refused() -> io::Error {
+fn read_only_error() -> io::Error {
     Errno::ROFS.into()
 }
 
@@ -40,7 +40,7 @@ struct ReadOnlyVolume(Arc<dyn Volume>);
 
 impl Volume for ReadOnlyVolume {
     fn create_new(&self, _path: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
@@ -48,17 +48,17 @@ impl Volume for ReadOnlyVolume {
     }
 
     fn rename_no_replace(&self, _from: &str, _to: &str) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn unlink(&self, _path: &str) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn punch_hole(&self, _path: &str, _range: std::ops::Range<u64>) {}
 
     fn make_folder(&self, _path: &str) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
@@ -66,7 +66,7 @@ impl Volume for ReadOnlyVolume {
     }
 
     fn sync_folder(&self, _path: &str) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn space(&self) -> io::Result<VolumeSpace> {
@@ -86,7 +86,7 @@ struct ReadOnlyFile(Arc<dyn DiskFile>);
 
 impl DiskFile for ReadOnlyFile {
     fn write_at(&self, _bytes: &[u8], _offset: u64) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -99,7 +99,7 @@ impl DiskFile for ReadOnlyFile {
     }
 
     fn truncate(&self, _len: u64) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 
     fn len_bytes(&self) -> io::Result<u64> {

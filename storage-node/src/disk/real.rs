@@ -126,7 +126,7 @@ impl Volume for RealVolume {
     fn punch_hole(&self, path: &str, range: Range<u64>) {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         if let Ok(file) = self.open_with(path, OFlags::WRONLY | OFlags::NOFOLLOW) {
-            let _left_to_compaction = fallocate(file, flags, range.start, range.end - range.start);
+            let _best_effort = fallocate(file, flags, range.start, range.end - range.start);
         }
     }
 
@@ -224,7 +224,7 @@ impl Drop for RealLock {
     /// between fork and exec.
     fn drop(&mut self) {
         // If this fails, closing the file releases the lock slightly later.
-        let _left_to_the_close = flock(&self.0, FlockOperation::Unlock);
+        let _ignored = flock(&self.0, FlockOperation::Unlock);
     }
 }
 
@@ -371,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_ends_with_its_guard_whoever_else_has_the_file_open() {
+    fn dropping_the_guard_unlocks_despite_a_duplicated_descriptor() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("lock"), "").unwrap();
         let volume = RealDisk::new(folder.path()).attach().unwrap();

@@ -197,55 +197,55 @@ impl SimDisk {
             .expect("the test took the disk out and then asked for it")
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Medium) -> T) -> T {
+    fn with_medium<T>(&self, work: impl FnOnce(&mut Medium) -> T) -> T {
         work(&mut lock(&self.medium().medium))
     }
 
     /// Returns the number of modifying operations so far.
     pub fn operations(&self) -> u64 {
-        self.with(|medium| medium.operations)
+        self.with_medium(|medium| medium.operations)
     }
 
     /// Cuts the power after `operations` more operations have succeeded. The next operation may or
     /// may not take effect, and all later ones fail until [`SimDisk::power_cycle`].
     pub fn cut_after(&self, operations: u64) {
-        self.with(|medium| medium.cut_at = Some(medium.operations + operations));
+        self.with_medium(|medium| medium.cut_at = Some(medium.operations + operations));
     }
 
     /// Cuts the power of all `disks` at once, after a total of `operations` more operations have
     /// succeeded on them.
     pub fn cut_all_after<'d>(disks: impl IntoIterator<Item = &'d Self>, operations: u64) {
-        let fuse = Arc::new(PowerSupply::new(operations));
+        let power_supply = Arc::new(PowerSupply::new(operations));
         for disk in disks {
-            disk.with(|medium| medium.fuse = Some(Arc::clone(&fuse)));
+            disk.with_medium(|medium| medium.power_supply = Some(Arc::clone(&power_supply)));
         }
     }
 
     /// Whether the power was cut.
     pub fn is_cut(&self) -> bool {
-        self.with(|medium| !medium.is_powered())
+        self.with_medium(|medium| !medium.is_powered())
     }
 
     /// Cuts the power if it is still on, applies `survival` to the unsynced changes, clears faults
     /// and locks, and restores the power. Handles opened earlier fail from now on.
     pub fn power_cycle(&self, survival: Survival) {
-        self.with(|medium| medium.power_cycle(survival));
+        self.with_medium(|medium| medium.power_cycle(survival));
     }
 
     /// Simulates killing the process that uses the disk. Handles and locks become invalid, and the
     /// cache stays unsynced. Clears faults and scheduled power cuts.
     pub fn kill(&self) {
-        self.with(Medium::kill);
+        self.with_medium(Medium::kill);
     }
 
     /// Makes operations fail.
     pub fn inject(&self, fault: Fault) {
-        self.with(|medium| medium.faults.push(fault));
+        self.with_medium(|medium| medium.faults.push(fault));
     }
 
     /// Removes all injected faults.
     pub fn heal(&self) {
-        self.with(|medium| medium.faults.clear());
+        self.with_medium(|medium| medium.faults.clear());
     }
 
     /// Makes the disk hang: calls block until the returned guard is dropped.
@@ -261,33 +261,33 @@ impl SimDisk {
     /// Turns the disk into a hard disk with an empty cache, and resets its [`SimDisk::transfers`].
     pub fn start_cold_hard_disk(&self) {
         self.empty_cache();
-        self.with(|medium| medium.arm = Some(Arm::default()));
+        self.with_medium(|medium| medium.arm = Some(Arm::default()));
     }
 
     /// Returns the transfers since [`SimDisk::start_cold_hard_disk`].
     pub fn transfers(&self) -> Transfers {
-        let transfers = self.with(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
+        let transfers = self.with_medium(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
         transfers.unwrap_or_default()
     }
 
     /// Makes `is_first_read` report every page as uncached again.
     pub fn empty_cache(&self) {
-        self.with(|medium| medium.marked_pages.clear());
+        self.with_medium(|medium| medium.marked_pages.clear());
     }
 
     /// Returns the number of reads that bypassed the page cache.
     pub fn direct_reads(&self) -> u64 {
-        self.with(|medium| medium.direct_reads)
+        self.with_medium(|medium| medium.direct_reads)
     }
 
     /// Makes the disk larger or smaller.
     pub fn set_capacity(&self, capacity_bytes: u64) {
-        self.with(|medium| medium.capacity_bytes = capacity_bytes);
+        self.with_medium(|medium| medium.capacity_bytes = capacity_bytes);
     }
 
     /// Sets the numbers of inodes that the disk reports.
     pub fn set_inodes(&self, free: u64, total: u64) {
-        self.with(|medium| (medium.free_inodes, medium.total_inodes) = (free, total));
+        self.with_medium(|medium| (medium.free_inodes, medium.total_inodes) = (free, total));
     }
 
     /// Returns the number of open volumes, files and locks, plus a constant.
@@ -297,22 +297,22 @@ impl SimDisk {
 
     /// Returns the entry names of a directory, or an empty list if it does not exist.
     pub fn names(&self, folder: &str) -> Vec<String> {
-        self.with(|medium| medium.list(folder).unwrap_or_default())
+        self.with_medium(|medium| medium.list(folder).unwrap_or_default())
     }
 
     /// Returns a file's contents directly, bypassing the `Volume` interface.
     pub fn peek(&self, path: &str) -> Option<Vec<u8>> {
-        self.with(|medium| medium.peek(path))
+        self.with_medium(|medium| medium.peek(path))
     }
 
     /// Durably creates or replaces a file, bypassing the `Volume` interface.
     pub fn poke(&self, path: &str, bytes: &[u8]) {
-        self.with(|medium| medium.poke(path, bytes));
+        self.with_medium(|medium| medium.poke(path, bytes));
     }
 
     /// Durably unlinks a path, bypassing the `Volume` interface.
     pub fn erase(&self, path: &str) {
-        self.with(|medium| medium.erase(path));
+        self.with_medium(|medium| medium.erase(path));
     }
 
     /// Flips one bit of a file, on the disk and in the cache.

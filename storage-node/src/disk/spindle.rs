@@ -55,7 +55,7 @@ impl Spindle {
             true => (score < MAX_SCORE).then(|| score + 1),
             false => score.checked_sub(1),
         };
-        let _at_a_limit = self
+        let _saturated = self
             .score
             .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
@@ -69,7 +69,7 @@ impl Spindle {
 mod tests {
     use super::{Duration, Spindle};
 
-    fn after(spindle: &Spindle, syncs_ms: &[u64]) -> bool {
+    fn is_hard_disk_after(spindle: &Spindle, syncs_ms: &[u64]) -> bool {
         for ms in syncs_ms {
             spindle.record_sync(Duration::from_millis(*ms));
         }
@@ -78,11 +78,20 @@ mod tests {
 
     #[test]
     fn a_hard_disk_is_rotational_and_syncs_slowly() {
-        assert!(!after(&Spindle::new(false), &[20; 20]), "slow flash");
+        assert!(
+            !is_hard_disk_after(&Spindle::new(false), &[20; 20]),
+            "slow flash"
+        );
         let spindle = Spindle::new(true);
-        assert!(!after(&spindle, &[0, 0, 9, 1, 30, 30, 0]), "a virtual disk");
-        assert!(after(&spindle, &[12; 8]));
-        assert!(after(&spindle, &[1, 1]), "syncs with nothing to write");
-        assert!(!after(&spindle, &[1]));
+        assert!(
+            !is_hard_disk_after(&spindle, &[0, 0, 9, 1, 30, 30, 0]),
+            "a virtual disk"
+        );
+        assert!(is_hard_disk_after(&spindle, &[12; 8]));
+        assert!(
+            is_hard_disk_after(&spindle, &[1, 1]),
+            "syncs with nothing to write"
+        );
+        assert!(!is_hard_disk_after(&spindle, &[1]));
     }
 }

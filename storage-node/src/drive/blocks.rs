@@ -96,14 +96,15 @@ impl Source<'_> {
         first: u64,
         count: usize,
     ) -> Result<Vec<Option<Bytes>>, Failure> {
-        let at_once = (READ_AT_ONCE_BYTES / u64::from(self.header.layout.block_len())).max(1);
+        let blocks_per_call =
+            (READ_AT_ONCE_BYTES / u64::from(self.header.layout.block_len())).max(1);
         let end = first + count as u64;
         let mut blocks_read = Vec::with_capacity(count);
         let mut failed = None;
         let mut number = first;
         while number < end {
-            let count = at_once.min(end - number);
-            match self.read_run(number, count) {
+            let count = blocks_per_call.min(end - number);
+            match self.read_consecutive(number, count) {
                 Ok(run) => blocks_read.extend(run),
                 Err(_) if count > 1 => {
                     // Retry block by block, so that one bad sector does not fail the neighbouring
@@ -133,21 +134,21 @@ impl Source<'_> {
         number: u64,
         failed: &mut Option<Failure>,
     ) -> Vec<Option<Bytes>> {
-        self.read_run(number, 1).unwrap_or_else(|failure| {
+        self.read_consecutive(number, 1).unwrap_or_else(|failure| {
             core.health.record(&failure, &core.counters);
             failed.get_or_insert(failure);
             vec![None]
         })
     }
 
-    fn read_run(&self, first: u64, count: u64) -> Result<Vec<Option<Bytes>>, Failure> {
+    fn read_consecutive(&self, first: u64, count: u64) -> Result<Vec<Option<Bytes>>, Failure> {
         // Use buffers of the default block length, which the pool keeps on huge pages.
         let block_len = self.header.layout.block_len();
         let per_piece = u64::from((Layout::DEFAULT_BLOCK_LEN / block_len).max(1));
         let end = first + count;
-        let firsts = (first..end).step_by(per_piece as usize);
+        let piece_starts = (first..end).step_by(per_piece as usize);
         let piece_from = |from| Buffer::new(self.len_of(from, per_piece.min(end - from)) as usize);
-        let mut pieces: Vec<Buffer> = firsts.map(piece_from).collect();
+        let mut pieces: Vec<Buffer> = piece_starts.map(piece_from).collect();
         let read_len = self
             .file
             .read_pieces(&mut pieces, self.block_at(first), self.cache);

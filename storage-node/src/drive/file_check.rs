@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_names_are_suspects_and_few_others_are() {
+    fn the_filter_reports_all_missing_ids_and_few_others() {
         let id = |_| format!("{}.here.0.0", BlobId::generate()).parse().unwrap();
         let ids: Vec<FragmentId> = (0..10_000).map(id).collect();
         let mut differences = Differences::new(10_000);

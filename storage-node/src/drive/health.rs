@@ -113,7 +113,7 @@ impl Health {
             .or_else(|| {
                 Some((
                     DriveState::Online,
-                    low_inodes(conditions.low_inodes_percent?),
+                    low_inodes_warning(conditions.low_inodes_percent?),
                 ))
             })
             .unwrap_or((DriveState::Online, String::new()))
@@ -254,7 +254,7 @@ impl Health {
                 tracing::warn!(drive = %self.drive, error = %failure, "drive I/O failed because the process is out of resources");
             }
             // After any sync error, the data that it covered may be lost.
-            (Op::Sync | Op::SyncFolder, _) => self.set_broken(failure),
+            (Op::Sync | Op::SyncFolder, _) => self.set_write_failure(failure),
             (Op::Read | Op::Open | Op::List, cause) => {
                 if cause == Cause::Disk {
                     self.record_read_error(failure);
@@ -265,11 +265,11 @@ impl Health {
                 DriveState::Missing,
                 format!("its folder disappeared or was replaced: {failure}"),
             ),
-            (_, Cause::Disk) => self.set_broken(failure),
+            (_, Cause::Disk) => self.set_write_failure(failure),
         }
     }
 
-    fn set_broken(&self, failure: &Failure) {
+    fn set_write_failure(&self, failure: &Failure) {
         let mut conditions = self.conditions.lock();
         if conditions.write_failure.is_none() {
             tracing::error!(drive = %self.drive, error = %failure, "drive is now read-only");
@@ -290,7 +290,7 @@ impl Health {
 
 /// Formats the warning about few free inodes. It is rounded to whole percent, because each change
 /// of a drive's reason text causes a write to the metadata.
-fn low_inodes(percent: u128) -> String {
+fn low_inodes_warning(percent: u128) -> String {
     format!("{}less than {} % are free", Drive::LOW_INODES, percent + 1)
 }
 

@@ -72,7 +72,7 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
 /// be written again. No write can start while the index has the fragment, and no delete can run
 /// while the removal lock is held. A missing file was therefore removed by another program.
 pub(super) fn unindex_if_missing(core: &Core, id: &FragmentId, path: &str) {
-    let _removal_lock = core.removal(id);
+    let _removal_lock = core.lock_removal(id);
     let is_missing = matches!(core.slot(id), Ok(Some(Slot::File)))
         && core
             .tree
@@ -105,7 +105,7 @@ pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreE
         return Ok(None);
     }
     // The lock and the reservation together prevent concurrent removal and creation of the file.
-    let _removal_lock = core.removal(id);
+    let _removal_lock = core.lock_removal(id);
     let reservation = core.index.reserve(id);
     if reservation.is_some() && !core.index.is_changing(id) && core.slot(id)?.is_none() && exists()
     {
@@ -283,7 +283,7 @@ pub(super) fn delete(
 ) -> Result<Deleted, StoreError> {
     // Hold the lock until the removal is durable, so that a concurrent delete reports `Absent` only
     // for a durable removal.
-    let _removal_lock = core.removal(id);
+    let _removal_lock = core.lock_removal(id);
     let _gate = core.enter()?;
     core.health.check_deletable()?;
     if core.slot(id)? != Some(Slot::File) {

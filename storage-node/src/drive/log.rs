@@ -470,12 +470,12 @@ impl Appender {
             return;
         };
         active.zeros = ZeroFill::default();
-        let cut = active
+        let truncated = active
             .file
             .truncate(active.tail)
             .during(Op::Truncate, &active.path)
             .and_then(|()| self.core.tree.sync_file(&*active.file, &active.path));
-        if let Err(failure) = cut {
+        if let Err(failure) = truncated {
             self.core.health.record(&failure, &self.core.counters);
         }
     }
@@ -521,13 +521,15 @@ impl Appender {
 
     /// Punches a hole for a long payload whose tombstone is durable, to free its space before
     /// compaction.
-    fn free_pages(&self, dead: Packed) {
+    fn free_pages(&self, deleted: Packed) {
         let page = PAGE as u64;
-        if segment::is_long(u64::from(dead.len).saturating_sub(segment::MAX_RECORD_HEAD as u64)) {
+        if segment::is_long(u64::from(deleted.len).saturating_sub(segment::MAX_RECORD_HEAD as u64))
+        {
             // Keep the record header, so that a scan can find the next record.
-            let start = (dead.at.offset + segment::MAX_RECORD_HEAD as u64).next_multiple_of(page);
-            let end = (dead.at.offset + u64::from(dead.len)) / page * page;
-            let path = format!("{SEGMENTS}/{}", segment::file_name(dead.at.segment));
+            let start =
+                (deleted.at.offset + segment::MAX_RECORD_HEAD as u64).next_multiple_of(page);
+            let end = (deleted.at.offset + u64::from(deleted.len)) / page * page;
+            let path = format!("{SEGMENTS}/{}", segment::file_name(deleted.at.segment));
             self.core.tree.volume.punch_hole(&path, start..end);
         }
     }

@@ -90,9 +90,9 @@ pub(super) fn open(
     })?;
     let tree = Arc::new(Tree::new(volume, Arc::clone(&drive.counters)));
     // A drive that can't be written can still be read.
-    let tidied =
+    let cleanup_result =
         clean_up(&tree).inspect_err(|failure| drive.health.record(failure, &drive.counters));
-    let is_writable = tidied.is_ok() && !drive.health.has_write_failure();
+    let is_writable = cleanup_result.is_ok() && !drive.health.has_write_failure();
     let owner = IndexOwner {
         tree: Arc::clone(&tree),
         drive: config.id,

@@ -45,7 +45,7 @@ struct Calls {
 
 struct Call {
     number: u64,
-    what: &'static str,
+    description: &'static str,
     begun: Duration,
 }
 
@@ -66,14 +66,14 @@ impl Default for CallTracker {
 }
 
 impl CallTracker {
-    /// Registers a call. `what` describes it in messages.
-    pub(super) fn begin(&self, what: &'static str) -> CallGuard<'_> {
+    /// Registers a call. `description` describes it in messages.
+    pub(super) fn begin(&self, description: &'static str) -> CallGuard<'_> {
         let mut calls = self.calls.lock();
         let (number, begun) = (calls.next, calls.now);
         calls.next += 1;
         calls.running.push(Call {
             number,
-            what,
+            description,
             begun,
         });
         CallGuard {
@@ -109,26 +109,26 @@ impl CallTracker {
         self.unsynced_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    fn limit(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let seconds = self.unsynced_bytes.load(Ordering::Relaxed) / MIN_WRITE_RATE;
         CALL_TIMEOUT + Duration::from_secs(seconds).min(MAX_TIMEOUT_EXTENSION)
     }
 
     /// Updates whether the drive is unresponsive. The caller holds the lock on `calls`.
     fn check_timeout(&self, calls: &Calls) {
-        let is_overdue = calls.oldest() > self.limit() && !mutant::active(Mutant::TrustHanging);
+        let is_overdue = calls.oldest() > self.timeout() && !mutant::active(Mutant::TrustHanging);
         let call = calls.running.first().filter(|_| is_overdue);
         self.unresponsive.send_if_modified(|reason| {
             // Keep the reason constant while the drive is unresponsive, because it is compared to
             // detect changes.
-            let changes = reason.is_some() != call.is_some();
-            if changes {
+            let has_changed = reason.is_some() != call.is_some();
+            if has_changed {
                 *reason = call.map(|call| {
-                    let (what, seconds) = (call.what, CALL_TIMEOUT.as_secs());
-                    format!("its disk has not responded for more than {seconds} s ({what})")
+                    let (description, seconds) = (call.description, CALL_TIMEOUT.as_secs());
+                    format!("its disk has not responded for more than {seconds} s ({description})")
                 });
             }
-            changes
+            has_changed
         });
     }
 
@@ -185,7 +185,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_call_that_does_not_return_makes_the_drive_silent_until_it_does() {
+    fn an_overdue_call_makes_the_drive_unresponsive_until_it_returns() {
         let calls = CallTracker::default();
         calls.pass(CALL_TIMEOUT * 10);
         assert!(!calls.is_unresponsive(), "nothing is asked of it");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn short_calls_one_after_the_other_are_no_silence() {
+    fn consecutive_short_calls_do_not_time_out() {
         let calls = CallTracker::default();
         let mut last = calls.begin("a sync");
         for _ in 0..100 {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_may_take_longer_by_what_it_has_to_write() {
+    fn unsynced_bytes_extend_the_timeout() {
         let calls = CallTracker::default();
         let written = 60 * MIN_WRITE_RATE;
         calls.add_unsynced(written);
@@ -241,12 +241,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_silent_drive_is_let_go() {
+    async fn waiters_are_cancelled_when_the_drive_is_unresponsive() {
         let calls = CallTracker::default();
         assert_eq!(calls.cancel_if_unresponsive(async { 7 }).await, Some(7));
         let _call = calls.begin("a read");
         let waiting = calls.cancel_if_unresponsive(std::future::pending::<()>());
-        let ((), let_go) = tokio::join!(async { calls.pass(CALL_TIMEOUT + SECOND) }, waiting);
-        assert_eq!(let_go, None);
+        let ((), result) = tokio::join!(async { calls.pass(CALL_TIMEOUT + SECOND) }, waiting);
+        assert_eq!(result, None);
     }
 }

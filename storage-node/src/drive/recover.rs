@@ -91,7 +91,7 @@ fn resume<'r>(
     let Some(loaded) = index::load(owner)? else {
         return Ok(None);
     };
-    let is_writable = is_writable && check_result(owner, health, loaded.clean_up(&owner.tree));
+    let is_writable = is_writable && record_result(owner, health, loaded.clean_up(&owner.tree));
     let horizon = loaded.checkpoint.horizon;
     let mut replay = Replay {
         horizon: Some(horizon),
@@ -193,9 +193,10 @@ fn rebuild<'r>(
     Ok(replay)
 }
 
-/// Records any failure and returns whether `done` succeeded. An unwritable drive can still be read.
-fn check_result(owner: &IndexOwner, health: &Health, done: Result<(), Failure>) -> bool {
-    done.inspect_err(|failure| health.record(failure, &owner.tree.counters))
+/// Records any failure and returns whether `result` succeeded. An unwritable drive can still be read.
+fn record_result(owner: &IndexOwner, health: &Health, result: Result<(), Failure>) -> bool {
+    result
+        .inspect_err(|failure| health.record(failure, &owner.tree.counters))
         .is_ok()
 }
 
@@ -326,15 +327,23 @@ impl<'r> Replay<'r> {
     /// Returns the segment and length of the live record that a tombstone deletes. If the
     /// checkpoint covers that record, both values are usually taken from the tombstone itself. That
     /// saves an index lookup on the disk for each delete.
-    fn deleted_by(&self, it: &Tombstone, at: Position) -> Result<Option<(u64, u32)>, Failure> {
-        let is_covered = (self.horizon).is_some_and(|horizon| it.newest < horizon.segment);
-        if is_covered && it.deleted_len > 0 && !self.index.is_recent(&it.id) {
+    fn deleted_by(
+        &self,
+        tombstone: &Tombstone,
+        at: Position,
+    ) -> Result<Option<(u64, u32)>, Failure> {
+        let is_covered = (self.horizon).is_some_and(|horizon| tombstone.newest < horizon.segment);
+        if is_covered && tombstone.deleted_len > 0 && !self.index.is_recent(&tombstone.id) {
             // A tombstone's `horizon` is the position at which it was first written. At any other
             // position it is a copy made by compaction, and the original has already taken effect.
-            return Ok((it.horizon == at).then_some((it.newest, it.deleted_len)));
+            return Ok(
+                (tombstone.horizon == at).then_some((tombstone.newest, tombstone.deleted_len))
+            );
         }
-        Ok(match self.index.get(&it.id)? {
-            Some(Slot::Packed(live)) if live.at < it.horizon => Some((live.at.segment, live.len)),
+        Ok(match self.index.get(&tombstone.id)? {
+            Some(Slot::Packed(live)) if live.at < tombstone.horizon => {
+                Some((live.at.segment, live.len))
+            }
             _ => None,
         })
     }
@@ -384,13 +393,13 @@ impl<'r> Replay<'r> {
             return Ok(());
         }
         self.is_writable = self.writer.can_flush()
-            && check_result(self.owner, self.health, self.writer.flush().map(drop));
+            && record_result(self.owner, self.health, self.writer.flush().map(drop));
         while self.is_writable && self.writer.has_merge_to_do() {
             match self.writer.merge_step() {
                 Ok(()) => {}
                 Err(WriteError::Damaged(failure)) => return Err(failure),
                 Err(WriteError::Failed(failure)) => {
-                    self.is_writable = check_result(self.owner, self.health, Err(failure));
+                    self.is_writable = record_result(self.owner, self.health, Err(failure));
                 }
             }
         }

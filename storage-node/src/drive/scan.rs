@@ -98,11 +98,11 @@ pub(super) fn read(
         }
     };
     let scanner = Scanner::new(file, path, number, version, generation)?;
-    Ok(scan_one(tree, health, scanner)?)
+    Ok(scan_segment(tree, health, scanner)?)
 }
 
-fn record_result(tree: &Tree, health: &Health, done: Result<(), Failure>) {
-    if let Err(failure) = done {
+fn record_result(tree: &Tree, health: &Health, result: Result<(), Failure>) {
+    if let Err(failure) = result {
         health.record(&failure, &tree.counters);
     }
 }
@@ -136,7 +136,7 @@ fn check_head(
     }
 }
 
-fn scan_one(
+fn scan_segment(
     tree: &Tree,
     health: &Health,
     mut scanner: Scanner,

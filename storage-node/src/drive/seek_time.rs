@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn flash_has_many_quick_misses() {
+    fn fast_cache_misses_identify_flash() {
         assert!(!is_flash_after(&[], 1), "after a start");
         assert!(is_flash_after(&[0], 1));
         assert!(is_flash_after(&[0, 9, 9, 9, 9, 30], 20), "busy flash");

@@ -117,14 +117,14 @@ mod tests {
     use super::{Arc, Duration, MAX_QUICK_READ, Ordering, SLOWNESS_LIMIT, ShortReads};
 
     #[tokio::test(start_paused = true)]
-    async fn reads_that_come_together_share_a_thread() {
+    async fn concurrent_reads_share_a_thread() {
         let reads = Arc::<ShortReads>::default();
         let threads = join_all((0..8).map(|_| reads.run(0, || std::thread::current().id()))).await;
         assert!(threads[0].is_some() && threads.iter().all(|it| *it == threads[0]));
     }
 
     #[tokio::test]
-    async fn a_read_that_hangs_or_panics_holds_up_no_other() {
+    async fn a_hung_or_panicking_read_does_not_block_others() {
         let reads = Arc::<ShortReads>::default();
         let (release, released) = mpsc::channel();
         let hanging = reads.run(0, move || released.recv().unwrap());
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_reads_are_noticed_and_forgotten() {
+    fn slowness_rises_with_slow_reads_and_decays() {
         let reads = ShortReads::default();
         let repeat = |count, took| {
             (0..count).for_each(|_| reads.record(took));

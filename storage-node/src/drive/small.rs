@@ -176,8 +176,8 @@ fn read_head(
 /// Prefetches a record's header and its blocks before `end` together, so that they take one seek.
 fn prefetch(opened: &OpenRecord, header: &FragmentHeader, end: u64) {
     let start = opened.packed.at.offset;
-    let unwanted = (header.len()).saturating_sub(end * u64::from(header.layout.block_len()));
-    let end = start + u64::from(opened.packed.len).saturating_sub(unwanted);
+    let bytes_after_end = (header.len()).saturating_sub(end * u64::from(header.layout.block_len()));
+    let end = start + u64::from(opened.packed.len).saturating_sub(bytes_after_end);
     opened.file.prefetch(start..end);
 }
 

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_estimates_the_tombstones_and_never_declares_unseen_ones_dead() {
+    fn sampling_estimates_tombstones_but_cannot_prove_a_segment_dead() {
         let mut segment = Segment::new(0, None, None);
         for number in 0..1024 {
             let (oldest, newest) = (1 + number / 512, 1 + number / 512);

@@ -209,10 +209,10 @@ impl DiskFile for WatchedFile {
             self.file.get().and_then(|file| file.sync_data())
         };
         // Stop counting these bytes even after a failure, because a sync is never retried.
-        let left = |unsynced: u64| Some(unsynced.saturating_sub(synced_bytes));
+        let subtract_synced = |unsynced: u64| Some(unsynced.saturating_sub(synced_bytes));
         let before = self
             .unsynced_bytes
-            .try_update(Ordering::Relaxed, Ordering::Relaxed, left)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, subtract_synced)
             .unwrap_or(0);
         self.calls.subtract_unsynced(before.min(synced_bytes));
         synced

@@ -107,9 +107,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         format_drive(folder.path(), ClusterId::generate(), DriveId::generate()).unwrap();
         let bytes: Vec<u8> = (0..WINDOW * 2 + 777).map(|at| (at / 3) as u8).collect();
-        let kept = folder.path().join("metadata");
-        std::fs::create_dir(&kept).unwrap();
-        std::fs::write(kept.join("file"), &bytes).unwrap();
+        let metadata_folder = folder.path().join("metadata");
+        std::fs::create_dir(&metadata_folder).unwrap();
+        std::fs::write(metadata_folder.join("file"), &bytes).unwrap();
         let file_store = ReadOnlyFileStore::at(folder.path(), FileStoreFolder::Metadata).unwrap();
         let file = file_store.open("file").unwrap();
         assert_eq!(file.len_bytes().unwrap(), bytes.len() as u64);

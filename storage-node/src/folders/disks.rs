@@ -62,7 +62,7 @@ pub fn disk_of(path: &Path) -> io::Result<DiskId> {
     let device = fs::metadata(path)?.dev();
     let file_system = pool_of(path).unwrap_or(Kind::Device(device));
     let devices = match &file_system {
-        Kind::Device(device) => whole_devices(&in_sysfs(*device)),
+        Kind::Device(device) => whole_devices(&sysfs_path(*device)),
         Kind::Btrfs(_, source) => btrfs_devices(source),
         Kind::Zfs(_) => BTreeSet::new(),
     };
@@ -72,7 +72,7 @@ pub fn disk_of(path: &Path) -> io::Result<DiskId> {
     })
 }
 
-fn in_sysfs(device: u64) -> PathBuf {
+fn sysfs_path(device: u64) -> PathBuf {
     format!("/sys/dev/block/{}:{}", major(device), minor(device)).into()
 }
 
@@ -95,7 +95,7 @@ fn whole_devices(folder: &Path) -> BTreeSet<PathBuf> {
 /// missing, as in a container, it is looked up by name.
 fn btrfs_devices(source: &Path) -> BTreeSet<PathBuf> {
     let by_name = Path::new("/sys/class/block").join(source.file_name().unwrap_or_default());
-    let source = fs::metadata(source).map_or(by_name, |it| in_sysfs(it.rdev()));
+    let source = fs::metadata(source).map_or(by_name, |it| sysfs_path(it.rdev()));
     let source = fs::canonicalize(source).ok();
     let is_source = |it: &PathBuf| source.is_some() && fs::canonicalize(it).ok() == source;
     let pools = paths_in(Path::new("/sys/fs/btrfs")).into_iter();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_volumes_and_arrays_lead_to_their_disks() {
+    fn partitions_volumes_and_arrays_resolve_to_their_disks() {
         let sysfs = tempfile::tempdir().unwrap();
         let at = |name: &str| sysfs.path().join(name);
         for partition in ["sda/sda1", "sda/sda2", "sdb/sdb1", "sdc/sdc1", "md0/md0p1"] {

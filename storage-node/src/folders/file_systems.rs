@@ -70,7 +70,7 @@ impl FileSystems {
             }
             inner.is_lookup_running.store(false, Ordering::SeqCst);
         });
-        let _late = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+        let _ignored = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
     }
 
     /// Records the disk of a new drive. There is no timeout, so call it only for a drive that has
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn folders_beside_each_other_share() {
+    async fn sibling_folders_share_a_file_system() {
         let folder = tempfile::tempdir().unwrap();
         let found = |number: u8, name: &str| FoundDrive {
             id: DriveId::from_bytes([number; 16]),

@@ -127,11 +127,13 @@ pub fn find(
     let mut folders = DriveFolders::look(data, cluster, known)?;
     folders.warn_of_unknown(known);
     let paths_in_use: HashSet<PathBuf> = folders.paths().cloned().collect();
-    let originals = match last_served {
+    let original_folder_ids = match last_served {
         LastServed::CopyOf(original) => {
-            folders_of(original, data, known).map_err(|source| FindError::UnresponsiveOriginal {
-                original: original.clone(),
-                source,
+            original_drive_folders(original, data, known).map_err(|source| {
+                FindError::UnresponsiveOriginal {
+                    original: original.clone(),
+                    source,
+                }
             })?
         }
         LastServed::Here | LastServed::Moved(_) => HashSet::new(),
@@ -140,29 +142,29 @@ pub fn find(
     let mut shared = Vec::new();
     let mut links = Vec::new();
     for drive in known {
-        let last = last_served.expected(data, Path::new(&drive.path));
+        let last_path = last_served.expected(data, Path::new(&drive.path));
         let candidates = folders.take(drive.id);
-        let (others, own): (Vec<DriveFolder>, Vec<DriveFolder>) = candidates
+        let (original_folders, own_folders): (Vec<DriveFolder>, Vec<DriveFolder>) = candidates
             .into_iter()
-            .partition(|folder_entry| originals.contains(&folder_entry.folder));
+            .partition(|folder_entry| original_folder_ids.contains(&folder_entry.folder));
         let is_copy = matches!(last_served, LastServed::CopyOf(_));
-        let path = if !own.is_empty() {
-            let paths = others
+        let path = if !own_folders.is_empty() {
+            let paths = original_folders
                 .into_iter()
                 .flat_map(|folder_entry| folder_entry.paths);
             links.extend(paths.filter(|path| path.starts_with(&drives)));
-            choose(drive.id, own, &last)?
-        } else if let Some(folder_entry) = others.into_iter().next() {
-            shared.push(folder_entry.path(&last));
+            choose(drive.id, own_folders, &last_path)?
+        } else if let Some(folder_entry) = original_folders.into_iter().next() {
+            shared.push(folder_entry.path(&last_path));
             continue;
-        } else if is_copy && !last.starts_with(&drives) {
+        } else if is_copy && !last_path.starts_with(&drives) {
             // The drive is offline now, and both stores would use it when it returns.
-            shared.push(last);
+            shared.push(last_path);
             continue;
-        } else if paths_in_use.contains(&last) {
+        } else if paths_in_use.contains(&last_path) {
             drives.join(drive.id.to_string())
         } else {
-            last
+            last_path
         };
         found.push(FoundDrive { id: drive.id, path });
     }
@@ -226,12 +228,16 @@ fn join_paths(paths: &[PathBuf]) -> String {
 
 /// Returns the original's drive folders: the folders below its `drives` folder, and the recorded
 /// drive paths that are outside this data folder. `look` lists the original with a timeout.
-fn folders_of(original: &Path, data: &Path, known: &[Drive]) -> io::Result<HashSet<FolderId>> {
+fn original_drive_folders(
+    original: &Path,
+    data: &Path,
+    known: &[Drive],
+) -> io::Result<HashSet<FolderId>> {
     let drives = original.join(DRIVES);
     let below = look(original, move || paths_in(&drives))?.into_iter();
-    let own = data.join(DRIVES);
-    let named = known.iter().map(|drive| PathBuf::from(&drive.path));
-    let outside = named.filter(|path| !path.starts_with(&own));
+    let own_drives_folder = data.join(DRIVES);
+    let recorded = known.iter().map(|drive| PathBuf::from(&drive.path));
+    let outside = recorded.filter(|path| !path.starts_with(&own_drives_folder));
     let all = below.chain(outside);
     Ok(all.filter_map(|path| folder_id(&path)).collect())
 }
@@ -268,13 +274,13 @@ impl DriveFolders {
             let Some(folder) = folder_id(&path).filter(|_| identity.cluster == cluster) else {
                 continue;
             };
-            let of_drive = folders.entry(identity.drive).or_default();
-            match of_drive
+            let drive_folders = folders.entry(identity.drive).or_default();
+            match drive_folders
                 .iter_mut()
                 .find(|folder_entry| folder_entry.folder == folder)
             {
                 Some(folder_entry) => folder_entry.paths.push(path),
-                None => of_drive.push(DriveFolder {
+                None => drive_folders.push(DriveFolder {
                     folder,
                     paths: vec![path],
                 }),
@@ -309,8 +315,13 @@ impl DriveFolders {
 
 /// Chooses among folders with the same drive identity. If there are several, one must be at the
 /// drive's last path.
-fn choose(id: DriveId, mut folders: Vec<DriveFolder>, last: &Path) -> Result<PathBuf, FindError> {
-    let is_last = |folder_entry: &DriveFolder| folder_entry.paths.iter().any(|path| path == last);
+fn choose(
+    id: DriveId,
+    mut folders: Vec<DriveFolder>,
+    last_path: &Path,
+) -> Result<PathBuf, FindError> {
+    let is_last =
+        |folder_entry: &DriveFolder| folder_entry.paths.iter().any(|path| path == last_path);
     let at = match folders.iter().position(is_last) {
         Some(at) => at,
         None if folders.len() == 1 => 0,
@@ -322,7 +333,7 @@ fn choose(id: DriveId, mut folders: Vec<DriveFolder>, last: &Path) -> Result<Pat
             ));
         }
     };
-    let path = folders.swap_remove(at).path(last);
+    let path = folders.swap_remove(at).path(last_path);
     for copy in folders {
         tracing::warn!(
             "{} is a copy of drive {id}, which is at {}: ignoring the copy",

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_is_found_in_a_numbered_folder_or_in_anothers_and_not_aside() {
+    fn moved_drives_are_found_only_in_numbered_or_known_folders() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let cluster = ClusterId::generate();
@@ -119,26 +119,26 @@ mod tests {
                 drive(ids[1], &at("02"), state),
             ]
         };
-        let whereabouts = DriveLocator::new(cluster, folder.path().to_owned());
-        assert!(whereabouts.moved(&both(DriveState::Online)).is_empty());
+        let locator = DriveLocator::new(cluster, folder.path().to_owned());
+        assert!(locator.moved(&both(DriveState::Online)).is_empty());
         assert!(
-            whereabouts.moved(&both(DriveState::Missing)).is_empty(),
+            locator.moved(&both(DriveState::Missing)).is_empty(),
             "they are in place"
         );
 
         fs::rename(at("01"), at("aside")).unwrap();
-        assert!(whereabouts.moved(&both(DriveState::Missing)).is_empty());
+        assert!(locator.moved(&both(DriveState::Missing)).is_empty());
         fs::rename(at("02"), at("01")).unwrap();
         fs::rename(at("aside"), at("02")).unwrap();
-        let mut moved = whereabouts.moved(&both(DriveState::Faulty));
+        let mut moved = locator.moved(&both(DriveState::Faulty));
         moved.sort_by(|a, b| a.1.cmp(&b.1));
         assert_eq!(moved, [(ids[1], at("01")), (ids[0], at("02"))]);
         fs::rename(at("02"), at("07")).unwrap();
         let offline = vec![drive(ids[0], &at("02"), DriveState::Missing)];
-        assert_eq!(whereabouts.moved(&offline), [(ids[0], at("07"))]);
+        assert_eq!(locator.moved(&offline), [(ids[0], at("07"))]);
         std::os::unix::fs::symlink(at("07"), at("08")).unwrap();
         assert_eq!(
-            whereabouts.moved(&offline),
+            locator.moved(&offline),
             [(ids[0], at("07"))],
             "a link to it is not a second drive"
         );

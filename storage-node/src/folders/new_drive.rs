@@ -211,7 +211,7 @@ fn refuse_nested(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(
 /// Rejects a folder on the disk of another drive, because both would fail together. Such a folder,
 /// or one on the data folder's file system, usually means that the new disk is not mounted yet.
 fn refuse_shared(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(), NewDriveError> {
-    let Ok(own) = disk_of(path) else {
+    let Ok(new_disk) = disk_of(path) else {
         return Ok(());
     };
     // Skip unresponsive drives, which would block. The new drive responded, so it is not on their
@@ -224,9 +224,10 @@ fn refuse_shared(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(
     // partition of the system's disk can still be a valid new drive. So for an offline drive,
     // reject only the same file system, not the same disk.
     let is_shared = |&(other, is_mounted): &(&Path, bool)| {
-        disk_of(other).is_ok_and(|it| it == own || is_mounted && it.shares_disk_with(&own))
+        disk_of(other)
+            .is_ok_and(|it| it == new_disk || is_mounted && it.shares_disk_with(&new_disk))
     };
-    let data = data.filter(|data| disk_of(data).is_ok_and(|it| it == own));
+    let data = data.filter(|data| disk_of(data).is_ok_and(|it| it == new_disk));
     let with = data.or_else(|| Some(others.find(is_shared)?.0));
     match with {
         None => Ok(()),
@@ -245,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_becomes_a_drive_only_where_that_harms_nothing() {
+    fn unsafe_folders_are_rejected_as_new_drives() {
         let store = tempfile::tempdir().unwrap();
         let data = fs::canonicalize(store.path()).unwrap();
         let folder = data.join(DRIVES).join("07");

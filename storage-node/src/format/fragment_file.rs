@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_reads_back_and_each_damaged_byte_is_noticed() {
+    fn the_header_round_trips_and_any_damaged_byte_is_detected() {
         let bytes = encode(&header(), &[1, 2, 3, 4, 5, 6]);
         let (found, geometry) = decode(&bytes).unwrap();
         assert_eq!(found, header());
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_says_so() {
+    fn a_newer_format_version_is_reported() {
         let mut bytes = encode(&header(), &[0; 6]);
         put(&mut bytes, 8, &9_u16.to_le_bytes());
         let checksum = checksum::of(&bytes[..CHECKSUM_AT]);

@@ -100,7 +100,7 @@ impl Key {
 
     /// Returns the offset of this key's word in a filter of `filter_len` bytes, and its bits in
     /// that word.
-    fn in_filter(&self, filter_len: usize) -> (usize, u64) {
+    fn filter_position(&self, filter_len: usize) -> (usize, u64) {
         let words = (0..KEY_LEN).step_by(8).map(|at| u64_at(&self.0, at));
         let hash = words.fold(0, |hash, word| mix(hash ^ word));
         let bits = (0..BITS_SET_PER_KEY).map(|number| 1 << (hash >> (6 * number) & 63));
@@ -109,12 +109,12 @@ impl Key {
     }
 
     pub(crate) fn add_to(&self, filter: &mut [u8]) {
-        let (at, bits) = self.in_filter(filter.len());
+        let (at, bits) = self.filter_position(filter.len());
         put(filter, at, &(u64_at(filter, at) | bits).to_le_bytes());
     }
 
     pub(crate) fn may_be_in(&self, filter: &[u8]) -> bool {
-        let (at, bits) = self.in_filter(filter.len());
+        let (at, bits) = self.filter_position(filter.len());
         u64_at(filter, at) & bits == bits
     }
 }
@@ -282,10 +282,10 @@ impl RunShape {
             width: field(56)? as usize,
             filter_len: field(64)? as usize,
         };
-        let fits = (KEY_FIXED_LEN..=KEY_LEN).contains(&shape.width)
+        let is_consistent = (KEY_FIXED_LEN..=KEY_LEN).contains(&shape.width)
             && shape.filter_len >= 8
             && shape.tail().end == file_len;
-        fits.then_some(shape)
+        is_consistent.then_some(shape)
     }
 
     /// Whether `tail` (the fences, filter and trailer) matches its checksum, and its trailer has
@@ -315,7 +315,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_sort_as_ids_do_and_read_back(one in any_id(), other in any_id()) {
+        fn keys_round_trip_and_sort_like_ids(one in any_id(), other in any_id()) {
             let (key, width) = (Key::of(&one), Key::width(&one.region));
             assert_eq!(key.cmp(&Key::of(&other)), one.cmp(&other));
             // A run compares only as many bytes as its own keys have.

@@ -50,8 +50,8 @@ const fn padded_len(heads_len: usize) -> usize {
 pub(crate) fn len(trailer: &[u8; TRAILER_LEN], generation: u64, file_len: u64) -> Option<usize> {
     let heads_len = usize::try_from(u64_at(trailer, 24)).ok();
     let len = padded_len(heads_len.filter(|len| *len <= MAX_HEADS_BYTES)?);
-    let is_own = trailer.starts_with(MAGIC) && u64_at(trailer, 8) == generation;
-    (is_own && file_len.checked_sub(len as u64)? == u64_at(trailer, 16)).then_some(len)
+    let matches_segment = trailer.starts_with(MAGIC) && u64_at(trailer, 8) == generation;
+    (matches_segment && file_len.checked_sub(len as u64)? == u64_at(trailer, 16)).then_some(len)
 }
 
 /// Decodes the records of a complete summary, or returns `None` if it does not verify.
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_reads_back_only_whole_and_in_its_place() {
+    fn damaged_or_misplaced_summaries_are_rejected() {
         let bytes = summary();
         let [record] = &decode(&bytes).unwrap()[..] else {
             panic!("one record was summed up");

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_reads_back_as_it_was_written() {
+    fn a_cursor_round_trips() {
         for cursor in [cursor(), Cursor::default()] {
             let text = encode(&cursor, drive());
             assert_eq!(decode(text.as_bytes(), drive()), Ok(cursor));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_newer_or_foreign_note_is_none() {
+    fn damaged_newer_or_foreign_cursors_are_rejected() {
         let text = encode(&cursor(), drive());
         for at in 0..text.len() {
             let mut bytes = text.clone().into_bytes();

@@ -96,7 +96,7 @@ mod tests {
         store.drives().iter().map(|drive| drive.state).collect()
     }
 
-    async fn until(store: &LocalStore, wanted: [DriveState; 3]) {
+    async fn wait_for_states(store: &LocalStore, wanted: [DriveState; 3]) {
         for _ in 0..1000 {
             if states(store) == wanted {
                 return;
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_store_opens_without_a_drive_that_hangs_and_it_joins_later() {
+    async fn a_hung_drive_does_not_block_startup_and_joins_later() {
         for hang in [Hang::Everything, Hang::Changes] {
             let cluster = ClusterId::generate();
             let drives = drives(cluster);
@@ -124,9 +124,9 @@ mod tests {
             let store = LocalStore::unopened(cluster, disks.collect(), config).unwrap();
             // Two checks of 20 s exceed the timeout of a disk call.
             store.open_drives_with_tick(Duration::from_secs(20)).await;
-            until(&store, [Online, NotResponding, Online]).await;
+            wait_for_states(&store, [Online, NotResponding, Online]).await;
             drop(hanging);
-            until(&store, [Online; 3]).await;
+            wait_for_states(&store, [Online; 3]).await;
         }
     }
 }

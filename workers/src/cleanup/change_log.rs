@@ -34,10 +34,10 @@ pub struct LogTrimmer {
 impl LogTrimmer {
     /// Creates the worker with the limits in [`CHANGE_LOG_BOUNDS`].
     pub const fn new(metadata: Metadata) -> Self {
-        Self::within(metadata, CHANGE_LOG_BOUNDS)
+        Self::with_bounds(metadata, CHANGE_LOG_BOUNDS)
     }
 
-    const fn within(metadata: Metadata, bounds: LogBounds) -> Self {
+    const fn with_bounds(metadata: Metadata, bounds: LogBounds) -> Self {
         Self {
             metadata,
             bounds,
@@ -105,13 +105,13 @@ mod tests {
     use crate::testing::{HOUR_MS, World};
 
     #[tokio::test]
-    async fn the_log_goes_when_nobody_reads_and_stays_for_who_does() {
+    async fn unread_rows_are_kept_for_a_reader_until_the_age_limit() {
         let world = World::new().await;
         let bounds = LogBounds {
             age_ms: HOUR_MS,
             rows: 1000,
         };
-        let mut trimmer = LogTrimmer::within(world.metadata.clone(), bounds);
+        let mut trimmer = LogTrimmer::with_bounds(world.metadata.clone(), bounds);
         world.put("a").await;
         assert_eq!(trimmer.work().await.unwrap(), Progress::Busy);
         assert_eq!(trimmer.work().await.unwrap(), Progress::Idle);

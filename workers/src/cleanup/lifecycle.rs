@@ -175,9 +175,9 @@ impl Worker for Lifecycle {
     fn wakeup_queue(&mut self) -> Option<Queue> {
         // When the lifecycle day is shortened for tests, the runner's shared poll of all queues is
         // too slow, so this worker keeps polling by itself.
-        let is_usual = pause(self.metadata.lifecycle_day()) == MAX_PAUSE;
-        let is_done = self.report.borrow().backlog == LifecycleBacklog::default();
-        (is_usual && is_done).then_some(Queue::Lifecycle)
+        let has_normal_pause = pause(self.metadata.lifecycle_day()) == MAX_PAUSE;
+        let has_no_backlog = self.report.borrow().backlog == LifecycleBacklog::default();
+        (has_normal_pause && has_no_backlog).then_some(Queue::Lifecycle)
     }
 
     async fn wait(&mut self) {
@@ -222,8 +222,11 @@ impl Worker for Lifecycle {
 fn split_by_unique_key(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
     let mut groups: Vec<Vec<DueLifecycle>> = Vec::new();
     for due in versions {
-        let is_other = |it: &DueLifecycle| it.bucket != due.bucket || it.key != due.key;
-        match groups.iter_mut().find(|group| group.iter().all(is_other)) {
+        let has_other_key = |it: &DueLifecycle| it.bucket != due.bucket || it.key != due.key;
+        match groups
+            .iter_mut()
+            .find(|group| group.iter().all(has_other_key))
+        {
             Some(group) => group.push(due),
             None => groups.push(vec![due]),
         }

@@ -219,13 +219,13 @@ impl Worker for Sweeper {
             .metadata
             .due_garbage_sooner(self.cursor.as_ref(), self.batch, grace_reduction_ms)
             .await?;
-        let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
-        self.batch = if is_any_ours {
+        let has_own_rows = due.iter().any(|(_, is_ours)| *is_ours);
+        self.batch = if has_own_rows {
             self.own_batch
         } else {
             BATCH_OF_OTHER_REGIONS
         };
-        if is_any_ours {
+        if has_own_rows {
             let records = self.metadata.drive_records().await?.into_iter();
             let removed = records.filter(|record| record.duty == DriveDuty::Removed);
             self.removed_drives = removed.map(|record| record.id).collect();
@@ -255,8 +255,8 @@ impl Worker for Sweeper {
 
     fn wakeup_queue(&mut self) -> Option<Queue> {
         let sweep_policy = self.sweep_policy.as_mut();
-        let is_short = sweep_policy.is_some_and(|it| it.check_space(&self.metadata));
-        (!is_short && self.blocked_last_round == 0).then_some(Queue::Garbage)
+        let is_space_low = sweep_policy.is_some_and(|it| it.check_space(&self.metadata));
+        (!is_space_low && self.blocked_last_round == 0).then_some(Queue::Garbage)
     }
 
     async fn wait(&mut self) {

@@ -62,11 +62,11 @@ pub async fn refresh_members(
         }
         members.drives.extend(record.drive.clone());
     }
-    for seen in &known.processes {
-        if seen.seen_ms_ago < MAX_REPORT_AGE_MS {
+    for process_report in &known.processes {
+        if process_report.seen_ms_ago < MAX_REPORT_AGE_MS {
             members
                 .reached_by_others
-                .extend(seen.process.reaches.clone());
+                .extend(process_report.process.reaches.clone());
         }
     }
     store.set_members_as_of(members, began);
@@ -128,13 +128,13 @@ impl NodeWatch {
     /// otherwise issue such generations again.
     async fn raise_lease_generation(&mut self) -> Result<(), WorkError> {
         let nodes = self.store.nodes().into_iter();
-        let seen = nodes.filter_map(|(_, view)| Some(view.ok()?.highest_generation));
-        let seen = seen.max().unwrap_or_default();
-        if seen > self.highest_generation {
+        let reported_generation = nodes.filter_map(|(_, view)| Some(view.ok()?.highest_generation));
+        let reported_generation = reported_generation.max().unwrap_or_default();
+        if reported_generation > self.highest_generation {
             self.metadata
-                .bump_lease_generation(&self.move_lease_name, seen)
+                .bump_lease_generation(&self.move_lease_name, reported_generation)
                 .await?;
-            self.highest_generation = seen;
+            self.highest_generation = reported_generation;
         }
         Ok(())
     }

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_as_aws_writes_it() {
+    fn a_record_matches_the_aws_format() {
         let common_fields = CommonEventFields {
             region: Region::parse("eu-1").unwrap(),
             owner_id: "owner".to_owned(),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_request_asked_for_is_the_services_own() {
+    fn changes_without_a_request_have_the_service_principal() {
         let common_fields = CommonEventFields {
             region: Region::parse("eu-1").unwrap(),
             owner_id: "owner".to_owned(),
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_event_tells_what_aws_tells_of_it() {
+    fn each_event_type_has_the_same_object_fields_as_at_aws() {
         for (event, expected) in [
             (ChangeEvent::Delete, &["key", "sequencer"][..]),
             (ChangeEvent::Marker, &["eTag", "key", "sequencer"]),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_fit_by_event_prefix_and_suffix() {
+    fn rules_match_by_event_prefix_and_suffix() {
         let put = "s3:ObjectCreated:Put";
         for (rule, name, key, expected) in [
             (rule(&[put], None, None), put, "k", true),

@@ -102,9 +102,9 @@ impl StatusBoard {
         status_cell
     }
 
-    pub(super) fn retain(&self, stays: impl Fn(&str) -> bool) {
+    pub(super) fn retain(&self, should_keep: impl Fn(&str) -> bool) {
         let mut board = self.cells.lock();
-        board.retain(|name, _| stays(name));
+        board.retain(|name, _| should_keep(name));
     }
 
     pub(super) fn list(&self) -> Vec<WebhookStatus> {

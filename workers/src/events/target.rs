@@ -94,8 +94,8 @@ pub(super) fn classify_reply(reply: Reply) -> PostOutcome {
         return PostOutcome::Taken;
     }
     let refusal = Refusal(format!("the target responded with {status}"));
-    let about_the_target = [401, 402, 403, 404, 405, 407, 408, 410, 421, 423, 425, 429];
-    if status.is_client_error() && !about_the_target.contains(&status.as_u16()) {
+    let target_failure_statuses = [401, 402, 403, 404, 405, 407, 408, 410, 421, 423, 425, 429];
+    if status.is_client_error() && !target_failure_statuses.contains(&status.as_u16()) {
         PostOutcome::Poison(refusal)
     } else {
         PostOutcome::Failing(refusal, reply.retry_after)
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_about_the_event_or_about_the_target() {
+    fn statuses_are_classified_as_event_or_target_failures() {
         for (status, taken, poison) in [
             (200, true, false),
             (204, true, false),

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn keys_wait_for_themselves_and_the_place_for_all() {
+    async fn events_are_ordered_per_key_and_the_cursor_waits_for_all_keys() {
         let now = Instant::now();
         let mut window = Window::new(at(10));
         push(&mut window, 11, "a", now);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_key_that_is_held_waits_and_others_do_not() {
+    async fn holding_a_key_blocks_only_its_events() {
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
         let key = |name: &str| (BucketId(1), name.as_bytes().into());

@@ -109,9 +109,9 @@ impl Risk {
         if certain_spares < i16::from(layout.width() - layout.k()) {
             *self.at_risk_by_spares.entry(spares).or_default() += set.blobs;
         }
-        let would_move = |over: &Option<Spread>| {
-            let over = over.as_ref();
-            over.is_some_and(|spread| !spread.moves(&set.sample).is_empty())
+        let would_move = |planner: &Option<Spread>| {
+            let planner = planner.as_ref();
+            planner.is_some_and(|spread| !spread.moves(&set.sample).is_empty())
         };
         if would_move(&drives.spread_if_healthy) {
             self.misplaced.blobs += set.blobs;

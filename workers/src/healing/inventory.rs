@@ -256,12 +256,12 @@ impl Worker for Inventory {
     /// rollback is detected.
     async fn wait(&mut self) {
         loop {
-            let left = self.due.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.last_report.borrow().adopted > 0 {
+            let time_left = self.due.saturating_duration_since(Instant::now());
+            if time_left.is_zero() || self.last_report.borrow().adopted > 0 {
                 // Always pause between cycles, however short the period is.
                 return tokio::time::sleep(MIN_PAUSE).await;
             }
-            tokio::time::sleep(left.min(POLL_INTERVAL)).await;
+            tokio::time::sleep(time_left.min(POLL_INTERVAL)).await;
             if self.has_missed_drive() {
                 return;
             }

@@ -126,7 +126,7 @@ impl LostDrives {
             let final_drives = self
                 .removed
                 .iter()
-                .filter(|(_, then)| now.are_later_than(**then));
+                .filter(|(_, running_at_removal)| now.are_later_than(**running_at_removal));
             final_for.extend(final_drives.map(|(drive, _)| *drive));
         }
         Ok(Walk {
@@ -182,11 +182,11 @@ impl LostDrives {
         let zones: BTreeSet<&str> = reachable.map(|drive| &*drive.zone).collect();
         let is_lost = |drive: &&Drive| {
             let is_zone_offline = !zones.is_empty() && !zones.contains(&*drive.zone);
-            let after = match is_zone_offline {
+            let delay = match is_zone_offline {
                 true => self.zone_gone_after.max(self.gone_after),
                 false => self.gone_after,
             };
-            now.duration_since(self.unreadable_since[&drive.id]) >= after
+            now.duration_since(self.unreadable_since[&drive.id]) >= delay
         };
         offline
             .into_iter()
@@ -204,9 +204,9 @@ impl LostDrives {
 
     /// Returns the debts that are still to be recorded for a blob's fragments on lost drives.
     fn debts_of(&self, placed: &BlobWithDebts) -> Vec<Debt> {
-        let is_known = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
+        let has_debt = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
         (placed.blob.fragments())
-            .filter(|(drive, id)| self.lost.contains(drive) && !is_known(id.index))
+            .filter(|(drive, id)| self.lost.contains(drive) && !has_debt(id.index))
             .map(|(drive, fragment)| debt_on(drive, fragment, DebtKind::Missing))
             .collect()
     }

@@ -182,7 +182,7 @@ mod tests {
     use crate::testing::World;
 
     #[tokio::test]
-    async fn all_blobs_of_a_sample_are_compared_and_damage_is_not_called_wrong_parity() {
+    async fn sampled_blobs_are_checked_and_a_missing_fragment_counts_as_incomplete() {
         let world = World::new().await;
         for number in 0..5 {
             world.put(&format!("object {number}")).await;

@@ -110,7 +110,7 @@ impl Round {
         self.wasted_time += match outcomes.len() {
             0 if self.selection.is_at_end() => Duration::ZERO,
             0 => took,
-            all => took * failed as u32 / all as u32,
+            job_count => took * failed as u32 / job_count as u32,
         };
     }
 

@@ -111,8 +111,8 @@ impl Sampler {
             // counts.
             match self.locate(sample.blob).await? {
                 None => return Ok(SampleOutcome::Deleted),
-                Some(now) if now != location => {
-                    location = now;
+                Some(current_location) if current_location != location => {
+                    location = current_location;
                     outcome = self.read(&location).await?;
                 }
                 Some(_) => {}

@@ -117,14 +117,14 @@ impl Verifier {
         let size = self.metadata.audit_size().await?;
         watch.change(|progress| progress.is_total_estimated = size.is_estimate);
         run.drives();
-        run.scope().await?;
-        run.database().await?;
+        run.record_regions().await?;
+        run.check_database().await?;
         run.journal().await?;
-        let of_versions = match depth {
+        let version_work_total = match depth {
             Depth::Deep => size.bytes + size.versions,
             Depth::Quick | Depth::Headers => size.versions,
         };
-        run.versions(of_versions).await?;
+        run.versions(version_work_total).await?;
         run.rows().await?;
         run.fragments(size.blobs).await?;
         run.limits().await?;
@@ -179,7 +179,7 @@ impl Run<'_> {
     }
 
     /// Records which region is verified, and which other regions have drives.
-    async fn scope(&mut self) -> Result<(), VerifyError> {
+    async fn record_regions(&mut self) -> Result<(), VerifyError> {
         let records = self.verifier.metadata.drive_records().await?.into_iter();
         self.report.region = self.verifier.region.to_string();
         self.report.other_regions = records
@@ -191,7 +191,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn database(&mut self) -> Result<(), VerifyError> {
+    async fn check_database(&mut self) -> Result<(), VerifyError> {
         if self.report.depth == Depth::Quick {
             return Ok(());
         }
@@ -330,13 +330,13 @@ impl Run<'_> {
 
     async fn was_deleted(&self, version: &VersionAudit) -> Result<bool, VerifyError> {
         let exact = VersionSelector::Exact(VersionId(version.version_id.clone()));
-        let now = self
+        let current = self
             .verifier
             .metadata
             .version(version.at.bucket, &version.at.key, &exact)
             .await;
-        match now {
-            Ok(now) => Ok(now.uid != version.uid),
+        match current {
+            Ok(current) => Ok(current.uid != version.uid),
             Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion) => Ok(true),
             // A damaged row still exists.
             Err(MetadataError::Corrupt(_)) => Ok(false),

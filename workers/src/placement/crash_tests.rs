@@ -65,19 +65,22 @@ impl Steps {
 /// Counts each metadata statement as a step.
 struct Statements(Arc<Steps>);
 
-fn dead() -> sqlx::Error {
+fn dead_database_error() -> sqlx::Error {
     sqlx::Error::Io(io::Error::other("the process is dead"))
 }
 
 #[boxed]
 impl StatementHook for Statements {
     async fn before(&self, _sql: &str) -> Result<(), sqlx::Error> {
-        self.0.begin().map(|_| ()).map_err(|_| dead())
+        self.0
+            .begin()
+            .map(|_| ())
+            .map_err(|_| dead_database_error())
     }
 
     async fn after(&self, _sql: &str, _rows: u64) -> Result<(), sqlx::Error> {
         let step = self.0.count.load(Ordering::SeqCst).saturating_sub(1);
-        self.0.end(step).map_err(|_| dead())
+        self.0.end(step).map_err(|_| dead_database_error())
     }
 }
 
@@ -87,7 +90,7 @@ struct Calls {
     steps: Arc<Steps>,
 }
 
-fn gone(drive: DriveId) -> StoreError {
+fn dead_store_error(drive: DriveId) -> StoreError {
     StoreError::Io {
         drive,
         source: Arc::new(io::Error::other("the process is dead")),
@@ -100,9 +103,9 @@ impl Calls {
         drive: DriveId,
         call: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        let step = steps.begin().map_err(|_| gone(drive))?;
+        let step = steps.begin().map_err(|_| dead_store_error(drive))?;
         let done = call.await?;
-        steps.end(step).map_err(|_| gone(drive))?;
+        steps.end(step).map_err(|_| dead_store_error(drive))?;
         Ok(done)
     }
 }
@@ -197,7 +200,7 @@ impl Process {
             count: AtomicU64::new(0),
             cut,
         });
-        let hook = Arc::new(Armed {
+        let hook = Arc::new(HookAfterOpen {
             opening: Statements(steps),
             running: Statements(Arc::clone(&armed)),
             is_open: std::sync::atomic::AtomicBool::new(false),
@@ -257,9 +260,9 @@ impl Process {
             handle,
             1,
         );
-        rounds(&mut repairer).await
-            && rounds(&mut drainer).await
-            && rounds(&mut rebalancer).await
+        run_until_idle(&mut repairer).await
+            && run_until_idle(&mut drainer).await
+            && run_until_idle(&mut rebalancer).await
             && self.is_alive()
     }
 
@@ -279,13 +282,13 @@ impl Process {
 }
 
 /// A statement hook that starts counting only after the database is open.
-struct Armed {
+struct HookAfterOpen {
     opening: Statements,
     running: Statements,
     is_open: std::sync::atomic::AtomicBool,
 }
 
-impl Armed {
+impl HookAfterOpen {
     fn now(&self) -> &Statements {
         match self.is_open.load(Ordering::SeqCst) {
             true => &self.running,
@@ -295,7 +298,7 @@ impl Armed {
 }
 
 #[boxed]
-impl StatementHook for Armed {
+impl StatementHook for HookAfterOpen {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         self.now().before(sql).await
     }
@@ -306,7 +309,7 @@ impl StatementHook for Armed {
 }
 
 /// Runs a worker until it is idle. Returns whether all steps succeeded.
-async fn rounds(worker: &mut impl Worker) -> bool {
+async fn run_until_idle(worker: &mut impl Worker) -> bool {
     for _ in 0..500 {
         match worker.work().await {
             Ok(Progress::Busy) => {}
@@ -319,7 +322,7 @@ async fn rounds(worker: &mut impl Worker) -> bool {
 
 /// Returns the indexes of the fragments that are intact at their placement. Asserts that no two
 /// share a drive.
-async fn whole(world: &World, blob: BlobId) -> BTreeSet<u8> {
+async fn intact_fragments(world: &World, blob: BlobId) -> BTreeSet<u8> {
     let placed = world.metadata.placement(blob, Generation(0)).await.unwrap();
     let placed = placed.expect("it is live");
     let location = BlobLocation {
@@ -333,19 +336,19 @@ async fn whole(world: &World, blob: BlobId) -> BTreeSet<u8> {
         location.fragments().count(),
         "two on one drive"
     );
-    let mut whole = BTreeSet::new();
+    let mut intact_fragments = BTreeSet::new();
     for (drive, id) in location.fragments() {
         let check = world.blobs.check_fragment(&location, id.index, drive).await;
         if check == FragmentCheck::Valid {
-            whole.insert(id.index.0);
+            intact_fragments.insert(id.index.0);
         }
     }
-    whole
+    intact_fragments
 }
 
 /// The situation before the process starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum Scenario {
     /// The drive of fragment 1 is offline, and there is a spare drive.
     LostDrive,
     /// Fragment 1 is corrupt, and there is no spare drive.
@@ -356,7 +359,7 @@ enum Trouble {
     NewDrive,
 }
 
-impl Trouble {
+impl Scenario {
     const ALL: [Self; 4] = [
         Self::LostDrive,
         Self::Rotten,
@@ -364,7 +367,7 @@ impl Trouble {
         Self::NewDrive,
     ];
 
-    fn loses_one(self) -> bool {
+    fn loses_a_fragment(self) -> bool {
         matches!(self, Self::LostDrive | Self::Rotten)
     }
 }
@@ -375,27 +378,27 @@ struct Scene {
     drive: DriveId,
 }
 
-async fn scene(trouble: Trouble) -> Scene {
+async fn scene(scenario: Scenario) -> Scene {
     let world = World::new().await;
     // With seven blobs, each of the six drives has one fragment too many once a seventh is added.
-    let count = if trouble == Trouble::NewDrive { 7 } else { 1 };
+    let count = if scenario == Scenario::NewDrive { 7 } else { 1 };
     let mut blobs = Vec::new();
     for number in 0..count {
         blobs.push(world.put(&format!("film {number}")).await);
     }
     let placed = world.metadata.placement(blobs[0], Generation(0)).await;
     let drive = placed.unwrap().unwrap().placement.drives[1].unwrap();
-    if trouble != Trouble::Rotten {
+    if scenario != Scenario::Rotten {
         let spare = Drive {
             id: DriveId::generate(),
             ..world.store.drives().remove(0)
         };
         world.store.add_drive(spare);
     }
-    let kind = match trouble {
-        Trouble::LostDrive => Some(DebtKind::Missing),
-        Trouble::Rotten => Some(DebtKind::Corrupt),
-        Trouble::Draining | Trouble::NewDrive => None,
+    let kind = match scenario {
+        Scenario::LostDrive => Some(DebtKind::Missing),
+        Scenario::Rotten => Some(DebtKind::Corrupt),
+        Scenario::Draining | Scenario::NewDrive => None,
     };
     if let Some(kind) = kind {
         let id = FragmentId {
@@ -416,7 +419,7 @@ async fn scene(trouble: Trouble) -> Scene {
         let report = ReportDebts { debts: vec![debt] };
         world.metadata.report_debts(report).await.unwrap();
     }
-    if trouble == Trouble::Draining {
+    if scenario == Scenario::Draining {
         let all = [DriveDuty::InUse];
         let set = world
             .metadata
@@ -434,7 +437,11 @@ async fn scene(trouble: Trouble) -> Scene {
 /// Asserts that every blob has six intact fragments and that no repair is pending.
 async fn assert_full(scene: &Scene, when: &str) {
     for blob in &scene.blobs {
-        assert_eq!(whole(&scene.world, *blob).await.len(), 6, "{when}");
+        assert_eq!(
+            intact_fragments(&scene.world, *blob).await.len(),
+            6,
+            "{when}"
+        );
     }
     assert_eq!(
         scene.world.metadata.totals().await.unwrap().debts,
@@ -445,31 +452,34 @@ async fn assert_full(scene: &Scene, when: &str) {
 
 /// Runs a process that is cut, and then its successors. Returns whether the first one finished
 /// before its cut.
-async fn live_and_die(trouble: Trouble, cut: Cut) -> bool {
-    let when = format!("{trouble:?}, {cut:?}");
-    let mut scene = scene(trouble).await;
+async fn crash_and_recover(scenario: Scenario, cut: Cut) -> bool {
+    let when = format!("{scenario:?}, {cut:?}");
+    let mut scene = scene(scenario).await;
     let first = Process::start(&scene.world, Some(cut)).await;
     let survived = first.work().await;
     first.end(&mut scene.world).await;
     // Right after the crash, no intact fragment may have been lost.
     for blob in &scene.blobs {
-        let whole = whole(&scene.world, *blob).await;
-        let expected = 6 - usize::from(trouble.loses_one() && *blob == scene.blobs[0]);
-        assert!(whole.len() >= expected, "{when}: only {whole:?} are whole");
+        let intact_fragments = intact_fragments(&scene.world, *blob).await;
+        let expected = 6 - usize::from(scenario.loses_a_fragment() && *blob == scene.blobs[0]);
+        assert!(
+            intact_fragments.len() >= expected,
+            "{when}: only {intact_fragments:?} are whole"
+        );
     }
     let second = Process::start(&scene.world, None).await;
     assert!(second.work().await, "{when}");
     second.end(&mut scene.world).await;
     assert_full(&scene, &when).await;
     let world = &scene.world;
-    if trouble == Trouble::Draining {
+    if scenario == Scenario::Draining {
         let left = world.metadata.placed_on(scene.drive).await.unwrap();
         assert_eq!(left.fragments, 0, "{when}");
     }
     // Much later, with the lost drive back, only the orphans must be deleted. This process is cut
     // as well, because it deletes.
     world.store.set_state(scene.drive, DriveState::Online, "");
-    if trouble == Trouble::Draining {
+    if scenario == Scenario::Draining {
         world
             .store
             .set_state(scene.drive, DriveState::Draining, "asked");
@@ -491,44 +501,44 @@ async fn live_and_die(trouble: Trouble, cut: Cut) -> bool {
     survived
 }
 
-async fn at_every_step(trouble: Trouble, stride: u64) {
+async fn crash_at_every_step(scenario: Scenario, stride: u64) {
     // Skipping a step differs from losing the previous step's reply only for the few steps that
     // change something. So only about a third of the lost replies are tried.
     for (is_late, stride) in [(false, stride), (true, stride * 3 + 1)] {
         let mut at = 0;
-        while !live_and_die(trouble, Cut { at, is_late }).await {
+        while !crash_and_recover(scenario, Cut { at, is_late }).await {
             at += stride;
         }
-        println!("{trouble:?}: {at} steps, late: {is_late}");
-        assert!(at > 10, "{trouble:?}: it did something");
+        println!("{scenario:?}: {at} steps, late: {is_late}");
+        assert!(at > 10, "{scenario:?}: it did something");
     }
 }
 
 #[tokio::test]
 async fn f20_a_repair_onto_another_drive_dies_at_any_step() {
-    at_every_step(Trouble::LostDrive, 1).await;
+    crash_at_every_step(Scenario::LostDrive, 1).await;
 }
 
 #[tokio::test]
 async fn f20_a_repair_in_place_dies_at_any_step() {
-    at_every_step(Trouble::Rotten, 1).await;
+    crash_at_every_step(Scenario::Rotten, 1).await;
 }
 
 #[tokio::test]
 async fn a_drain_dies_at_any_step() {
-    at_every_step(Trouble::Draining, 1).await;
+    crash_at_every_step(Scenario::Draining, 1).await;
 }
 
 #[tokio::test]
 async fn a_rebalance_dies_at_any_step() {
     // A rebalance moves several fragments just as a drain does, so a sample of the steps is enough.
-    at_every_step(Trouble::NewDrive, 11).await;
+    crash_at_every_step(Scenario::NewDrive, 11).await;
 }
 
 #[tokio::test]
-async fn f20_a_source_that_dies_during_a_repair_is_done_without() {
-    for trouble in Trouble::ALL {
-        let mut scene = scene(trouble).await;
+async fn f20_a_repair_completes_despite_an_unreadable_source() {
+    for scenario in Scenario::ALL {
+        let mut scene = scene(scenario).await;
         let world = &scene.world;
         // From now on, one of the other drives fails every read. With one fragment lost, four are
         // left.
@@ -539,12 +549,12 @@ async fn f20_a_source_that_dies_during_a_repair_is_done_without() {
         let source = placed.unwrap().unwrap().placement.drives[0].unwrap();
         world.store.fault(source, MemoryFault::Read);
         let process = Process::start(world, None).await;
-        assert!(process.work().await, "{trouble:?}");
+        assert!(process.work().await, "{scenario:?}");
         process.end(&mut scene.world).await;
         scene.world.store.heal();
         let process = Process::start(&scene.world, None).await;
-        assert!(process.work().await, "{trouble:?}");
+        assert!(process.work().await, "{scenario:?}");
         process.end(&mut scene.world).await;
-        assert_full(&scene, &format!("{trouble:?}")).await;
+        assert_full(&scene, &format!("{scenario:?}")).await;
     }
 }

@@ -228,13 +228,13 @@ impl DrainPlanner {
     /// known here.
     async fn draining_drives(metadata: &Metadata) -> Result<BTreeSet<DriveId>, WorkError> {
         let records = metadata.drive_records().await?;
-        let is_here = |record: &DriveRecord| {
+        let is_in_own_region = |record: &DriveRecord| {
             let drive = record.drive.as_ref();
             drive.is_none_or(|drive| drive.region == *metadata.region())
         };
         let draining = records
             .into_iter()
-            .filter(|record| record.duty == DriveDuty::Draining && is_here(record));
+            .filter(|record| record.duty == DriveDuty::Draining && is_in_own_region(record));
         Ok(draining.map(|record| record.id).collect())
     }
 
@@ -468,12 +468,12 @@ impl Planner for DrainPlanner {
         };
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let has_other_drives = Self::draining_drives(&mover.metadata)
+            let has_draining_set_changed = Self::draining_drives(&mover.metadata)
                 .await
                 .is_ok_and(|now| now != self.drives);
             let have_states_changed =
                 states(&mover.store.drives()) != states(&self.drives_at_count);
-            if has_other_drives || have_states_changed {
+            if has_draining_set_changed || have_states_changed {
                 return;
             }
         }

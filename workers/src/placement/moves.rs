@@ -210,13 +210,13 @@ impl Mover {
     }
 
     fn window_bytes(&self, style: TaskOptions, drives: usize) -> usize {
-        let least = match self.store.is_remote() {
+        let min_bytes = match self.store.is_remote() {
             true => REMOTE_WINDOW_BYTES,
             false => LOCAL_WINDOW_BYTES,
         };
         match style.pace_percent {
-            100 => (drives * WINDOW_BYTES_PER_DRIVE).clamp(least, MAX_WINDOW_BYTES),
-            _ => least,
+            100 => (drives * WINDOW_BYTES_PER_DRIVE).clamp(min_bytes, MAX_WINDOW_BYTES),
+            _ => min_bytes,
         }
     }
 

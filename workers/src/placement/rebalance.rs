@@ -51,7 +51,7 @@ pub type Rebalancer = Relocator<RebalancePlanner>;
 pub struct RebalancePlanner {
     repair: RepairHandle,
     /// Minimum deviation in bytes that is worth moving fragments for.
-    least_bytes: u64,
+    min_imbalance_bytes: u64,
     handle: RebalanceHandle,
     drives: DriveList,
     pass: Pass,
@@ -142,19 +142,19 @@ impl DriveList {
 }
 
 impl Rebalancer {
-    /// Rebalances the drives of `store` when one is at least `least_bytes` from its share.
+    /// Rebalances the drives of `store` when one is at least `min_imbalance_bytes` from its share.
     #[must_use]
     pub fn new(
         metadata: Metadata,
         blobs: Blobs,
         store: Arc<dyn FragmentStore>,
         repair: RepairHandle,
-        least_bytes: u64,
+        min_imbalance_bytes: u64,
     ) -> (Self, RebalanceHandle) {
         let handle = RebalanceHandle::default();
         let planner = RebalancePlanner {
             repair,
-            least_bytes,
+            min_imbalance_bytes,
             handle: handle.clone(),
             drives: DriveList::default(),
             pass: Pass::Begin,
@@ -198,7 +198,7 @@ impl RebalancePlanner {
         } else {
             RECOUNT_INTERVAL
         };
-        let plan = usage.plan(self.least_bytes);
+        let plan = usage.plan(self.min_imbalance_bytes);
         let wanted_bytes = plan.wanted_bytes();
         self.handle.change(|status| {
             status.wanted_bytes = wanted_bytes;
@@ -296,10 +296,10 @@ impl Planner for RebalancePlanner {
     /// Waits until the set of drives changes, the pending repairs are done, or the pause ends.
     async fn wait(&mut self, mover: &Mover) {
         let until = tokio::time::Instant::now() + self.rest;
-        let was_settled = self.can_rebalance();
+        let could_rebalance = self.can_rebalance();
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if self.drives.refresh(&*mover.store) || (!was_settled && self.can_rebalance()) {
+            if self.drives.refresh(&*mover.store) || (!could_rebalance && self.can_rebalance()) {
                 return;
             }
         }

@@ -106,8 +106,8 @@ impl Reencoder {
             if !jobs.iter().any(|job| job.state == JobState::Running) {
                 return Ok(false);
             }
-            let batched_blobs = self.metadata.claim_reencode(self.holder, LEASE_MS).await?;
-            let Some(job) = batched_blobs else {
+            let claimed_job = self.metadata.claim_reencode(self.holder, LEASE_MS).await?;
+            let Some(job) = claimed_job else {
                 return Ok(false);
             };
             self.active = Some(ActiveJob {

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_share_commits_and_a_damaged_one_fails_alone() {
+    async fn requests_are_batched_and_a_corrupt_one_fails_alone() {
         let (batcher, sizes) = (Batcher::new(), Mutex::new(Vec::new()));
         let commit = |batch: Vec<usize>| {
             sizes.lock().push(batch.len());

@@ -174,8 +174,7 @@ async fn evict_and_queue(
         used_bytes: usage.bytes,
         budget_bytes,
     };
-    let evictable = match (space.holds_all(wanted) && !usage.has_released) || usage.awaits_backfill
-    {
+    let evictable = match (space.fits_all(wanted) && !usage.has_released) || usage.awaits_backfill {
         true => Evictable::default(),
         false => evictable(metadata, blobs, read_counts, policy).await?,
     };
@@ -240,16 +239,16 @@ async fn confirm_full_copies(
     let mut results = stream::iter(victims)
         .map(check)
         .buffer_unordered(CONFIRMED_AT_ONCE);
-    let (mut holders, mut spared) = (BTreeMap::new(), BTreeMap::new());
+    let (mut holders, mut kept_victims) = (BTreeMap::new(), BTreeMap::new());
     while let Some((victim, is_complete)) = results.next().await {
         let blob = victim.full_copy.blob;
         if is_complete {
             holders.insert(blob, victim.full_copy.placement.region);
         } else {
-            spared.insert(blob, metadata.now_ms());
+            kept_victims.insert(blob, metadata.now_ms());
         }
     }
-    metadata.record_copy_reads(spared).await?;
+    metadata.record_copy_reads(kept_victims).await?;
     Ok(holders)
 }
 

@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn the_route_sets_the_window_and_spare_room_is_half_of_it() {
+    fn the_route_rate_sets_the_window_and_the_spare_capacity() {
         for (rate, spare, all) in [(2_500_000, 2, 4), (100_000_000, 64, 144)] {
             let (lane, len) = (lane(), 3 << 20);
             lane.set_route_rate(rate);
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn copies_from_the_spool_run_side_by_side_but_prove_no_fast_link() {
+    async fn spool_hits_raise_the_window_only_to_the_spool_limit() {
         let (lane, len) = (lane(), 8 << 20);
         let mut admitted = 0;
         for _ in 0..10 {
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backfill_that_fills_a_lane_leaves_room_for_one_of_each_other_turn() {
+    async fn a_lane_full_of_backfill_admits_one_copy_of_each_other_priority() {
         let (lane, huge) = (lane(), 5 << 30);
         peak(&lane, 1_000_000_000, 200, 8 << 20).await;
         let backfill = Vec::from_iter(std::iter::from_fn(|| {

@@ -313,11 +313,13 @@ enum Retry {
 
 impl Retry {
     fn after_pass(priority: CopyPriority, pages: u32) -> Self {
-        let least = match priority {
+        let min_pause = match priority {
             CopyPriority::Awaited => MIN_RETRY_PAUSE_AWAITED,
             CopyPriority::Written | CopyPriority::Older => MIN_RETRY_PAUSE,
         };
-        Self::DueAt(Instant::now() + (RETRY_PAUSE_PER_PAGE * pages).clamp(least, MAX_RETRY_PAUSE))
+        Self::DueAt(
+            Instant::now() + (RETRY_PAUSE_PER_PAGE * pages).clamp(min_pause, MAX_RETRY_PAUSE),
+        )
     }
 }
 

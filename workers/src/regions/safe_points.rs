@@ -97,15 +97,15 @@ impl SafePoints {
         &self,
         observed: &RegionAvailability,
     ) -> Result<RegionAvailability, MetadataError> {
-        let mut reach = observed.clone();
-        reach.offline.extend(
+        let mut availability = observed.clone();
+        availability.offline.extend(
             self.metadata
                 .regions_down()
                 .await?
                 .into_iter()
                 .map(|it| it.0),
         );
-        Ok(reach)
+        Ok(availability)
     }
 
     /// Creates and deletes safe points to match the current settings and regions. Returns whether
@@ -120,11 +120,11 @@ impl SafePoints {
         if self.aligned.as_ref() == Some(&state) || observed.regions.is_empty() {
             return Ok(false);
         }
-        let reach = self.with_declared_down(observed).await?;
-        let was_aligned = self.metadata.align_safe_points(&reach).await?;
+        let availability = self.with_declared_down(observed).await?;
+        let was_aligned = self.metadata.align_safe_points(&availability).await?;
         // Don't cache the result while a region is declared down, because lifting the declaration
         // changes neither the token nor the drives.
-        self.aligned = (was_aligned && reach == *observed).then_some(state);
+        self.aligned = (was_aligned && availability == *observed).then_some(state);
         Ok(!was_aligned)
     }
 
@@ -192,13 +192,13 @@ impl SafePoints {
             return Ok(());
         }
         self.space_checked = Some(Instant::now());
-        let (reach, policies) = (
+        let (availability, policies) = (
             self.with_declared_down(observed).await?,
             self.metadata.policies().await?,
         );
         let full = policies
             .iter()
-            .map(|it| (it.name.as_str(), full_drives(it, &reach, &drives)));
+            .map(|it| (it.name.as_str(), full_drives(it, &availability, &drives)));
         let full = BTreeMap::from_iter(full.filter(|it| !it.1.is_empty()));
         let (points, now_ms) = (self.metadata.safe_points().await?, self.metadata.now_ms());
         for point in &points {
@@ -207,7 +207,7 @@ impl SafePoints {
                 .is_some_and(|it| now_ms.abs_diff(it) >= RECREATE_AFTER_MS);
             if is_due
                 && !full.contains_key(&*point.policy)
-                && !reach.offline.contains(&point.region)
+                && !availability.offline.contains(&point.region)
             {
                 self.metadata
                     .set_safe_point_dropped(point.bucket_id, &point.region, false)
@@ -221,7 +221,7 @@ impl SafePoints {
         );
         let in_full_pools =
             Vec::from_iter(points.iter().filter(|it| full.contains_key(&*it.policy)));
-        for point in points_to_drop(&in_full_pools, drives.values().sum(), &reach, now_ms) {
+        for point in points_to_drop(&in_full_pools, drives.values().sum(), &availability, now_ms) {
             let SafePoint { bucket, region, .. } = point;
             self.metadata
                 .set_safe_point_dropped(point.bucket_id, region, true)
@@ -244,10 +244,10 @@ fn min_freed_bytes(drive: &Drive) -> u64 {
 /// Returns the full drives of the policy's pools that are in online regions and reject writes.
 fn full_drives<'a>(
     policy: &Policy,
-    reach: &RegionAvailability,
+    availability: &RegionAvailability,
     drives: &'a [Drive],
 ) -> Vec<&'a Drive> {
-    let online = reach.regions.difference(&reach.offline);
+    let online = availability.regions.difference(&availability.offline);
     let mut schemes = Vec::from_iter(online.flat_map(|region| policy.schemes_in(region)));
     schemes.retain(|scheme| WhatIf::new(drives, scheme).writes() == Writes::Blocked);
     let is_in_pool = |drive| schemes.iter().any(|it| it.pool.admits(drive));
@@ -260,7 +260,7 @@ fn full_drives<'a>(
 fn points_to_drop<'a>(
     points: &[&'a SafePoint],
     wanted_bytes: u64,
-    reach: &RegionAvailability,
+    availability: &RegionAvailability,
     now_ms: u64,
 ) -> Vec<&'a SafePoint> {
     let mut drops = points.iter().filter_map(|it| it.dropped_ms);
@@ -270,7 +270,7 @@ fn points_to_drop<'a>(
     let may_drop = |point: &&SafePoint| {
         // Keep the point while another region is offline. If that region is lost, this point may be
         // the only complete state of the bucket.
-        let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
+        let is_source_offline = availability.offline.iter().any(|it| *it != point.region);
         let since_ms = point.as_of_ms.or(point.next_since_ms);
         since_ms.is_some_and(|it| it + MIN_DROP_AGE_MS <= now_ms) && !is_source_offline
     };
@@ -352,7 +352,7 @@ mod tests {
 
     use super::*;
 
-    fn reach(offline: &[&str]) -> RegionAvailability {
+    fn availability(offline: &[&str]) -> RegionAvailability {
         let regions = |names: &[&str]| names.iter().map(|it| Region::parse(it).unwrap()).collect();
         RegionAvailability {
             regions: regions(&["east", "west"]),
@@ -384,7 +384,7 @@ mod tests {
             let chosen = points_to_drop(
                 &Vec::from_iter(points),
                 wanted_bytes,
-                &reach(offline),
+                &availability(offline),
                 now_ms,
             );
             String::from_iter(chosen.iter().map(|it| it.bucket.as_str()))

@@ -21,14 +21,14 @@ impl EtaEstimator {
     }
 
     fn estimate_at(&mut self, now: Instant, advance: ProgressCounts) -> Option<Duration> {
-        let is_new = advance.done < self.last_done || advance.done >= advance.total;
+        let is_new_job = advance.done < self.last_done || advance.done >= advance.total;
         self.last_done = advance.done;
         if advance.done >= advance.total {
             self.began = None;
             return Some(Duration::ZERO);
         }
         let (began, from) = match self.began {
-            Some(began) if !is_new => began,
+            Some(began) if !is_new_job => began,
             _ => *self.began.insert((now, advance.done)),
         };
         let left = advance.total - advance.done;
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_took_a_minute_for_a_third_takes_two_more() {
+    fn the_estimate_extrapolates_progress_and_resets_for_a_new_job() {
         let advance = |done| ProgressCounts {
             done,
             total: 300,

@@ -277,8 +277,8 @@ impl Leases {
         let mut listed = self.0.listed.lock().await;
         let recent = listed
             .take()
-            .filter(|(read, _)| read.elapsed() < renew_every / 5);
-        let (read, all) = match recent {
+            .filter(|(read_at, _)| read_at.elapsed() < renew_every / 5);
+        let (read_at, all) = match recent {
             Some(recent) => listed.insert(recent),
             None => {
                 let all = self.0.metadata.worker_leases().await?;
@@ -288,7 +288,7 @@ impl Leases {
         let Some(row) = all.iter().find(|it| *it.name == *lease.name) else {
             return Ok(None);
         };
-        let (left, age) = (Duration::from_millis(row.left_ms), read.elapsed());
+        let (left, age) = (Duration::from_millis(row.left_ms), read_at.elapsed());
         // If more time is left than a lease can last, the clock has gone back since the renewal.
         // Don't trust that row.
         let is_theirs = row.holder != self.0.holder && age < left && left <= term;

@@ -92,9 +92,9 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// Returns the effective pace in percent for a worker whose default is `usual`.
-    pub fn pace_percent(self, usual: u8) -> u8 {
-        self.pace.unwrap_or(usual).clamp(1, 100)
+    /// Returns the effective pace in percent for a worker whose default is `default_percent`.
+    pub fn pace_percent(self, default_percent: u8) -> u8 {
+        self.pace.unwrap_or(default_percent).clamp(1, 100)
     }
 }
 
@@ -133,9 +133,9 @@ impl WorkerTable {
         let table = self.0.lock();
         let statuses = table.rows.values().map(|row| {
             let orders = table.orders.get(row.status.name).copied();
-            let usual = row.status.pace_percent;
+            let default_percent = row.status.pace_percent;
             WorkerStatus {
-                pace_percent: orders.unwrap_or_default().pace_percent(usual),
+                pace_percent: orders.unwrap_or_default().pace_percent(default_percent),
                 ..row.status.clone()
             }
         });
@@ -152,11 +152,11 @@ impl WorkerTable {
         let orders = table.orders.entry(name.to_owned()).or_default();
         let before = *orders;
         change(orders);
-        let now = *orders;
-        if now.paused != before.paused {
+        let updated = *orders;
+        if updated.paused != before.paused {
             table.wake_up(name);
         }
-        Some(now)
+        Some(updated)
     }
 
     /// Sets the pace of all workers with this name (1 to 100 percent), effective from their next

@@ -63,11 +63,11 @@ impl Route {
     }
 
     fn matches(&self, path: &str) -> bool {
-        let (own, given) = (self.path.split('/'), path.split('/'));
-        let fits = |(own, given): (&str, &str)| {
-            own == given || (own.starts_with('{') && !given.is_empty())
+        let (pattern, actual) = (self.path.split('/'), path.split('/'));
+        let fits = |(pattern, actual): (&str, &str)| {
+            pattern == actual || (pattern.starts_with('{') && !actual.is_empty())
         };
-        own.clone().count() == given.clone().count() && own.zip(given).all(fits)
+        pattern.clone().count() == actual.clone().count() && pattern.zip(actual).all(fits)
     }
 }
 

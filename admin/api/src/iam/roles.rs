@@ -27,14 +27,14 @@ pub fn web_identity_trust(
     groups_claim: Option<&str>,
 ) -> String {
     let name = provider_name(issuer);
-    let tests = [
+    let conditions = [
         ("StringLike", "sub", subjects),
         ("ForAnyValue:StringEquals", "groups", groups),
     ];
-    let custom = groups_claim.filter(|it| *it != "groups");
-    let statements = tests
+    let custom_claim = groups_claim.filter(|it| *it != "groups");
+    let statements = conditions
         .into_iter()
-        .chain(custom.map(|claim| ("ForAnyValue:StringEquals", claim, groups)))
+        .chain(custom_claim.map(|claim| ("ForAnyValue:StringEquals", claim, groups)))
         .filter(|it| !it.2.is_empty())
         .map(|(operator, claim, values)| {
             json!({

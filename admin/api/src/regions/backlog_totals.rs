@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_urgent_rows_stay() {
+    fn shorten_keeps_the_most_urgent_rows() {
         let (buckets, totals) = shortened(&[
             ("a", Some(90), None),
             ("b", Some(20), None),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_lag_counts_although_its_row_is_left_out() {
+    fn largest_lag_is_unknown_if_a_truncated_row_has_unknown_lag() {
         let (buckets, totals) = shortened(&[
             ("a", None, None),
             ("b", Some(20), None),

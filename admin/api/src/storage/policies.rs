@@ -253,7 +253,10 @@ pub fn apply(policy: &mut Policy, change: &PolicyChange) -> Result<(), InvalidPo
         policy.rules = rules.iter().map(rule).collect::<Result<_, _>>()?;
     }
     if let Some(regions) = &change.regions {
-        policy.regions = regions.iter().map(named_region).collect::<Result<_, _>>()?;
+        policy.regions = regions
+            .iter()
+            .map(parse_policy_region)
+            .collect::<Result<_, _>>()?;
         if policy.regions.is_empty() {
             policy.commit = CommitMode::Async;
             policy.filters.clear();
@@ -278,7 +281,7 @@ pub fn apply(policy: &mut Policy, change: &PolicyChange) -> Result<(), InvalidPo
     Ok(policy.check()?)
 }
 
-fn named_region(view: &PolicyRegionView) -> Result<PolicyRegion, InvalidPolicy> {
+fn parse_policy_region(view: &PolicyRegionView) -> Result<PolicyRegion, InvalidPolicy> {
     Ok(PolicyRegion {
         region: Region::parse(&view.region)?,
         layout: view.layout.as_deref().map(str::parse).transpose()?,

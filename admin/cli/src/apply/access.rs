@@ -41,12 +41,12 @@ impl Run<'_> {
             cluster.iam = self.read_entities(&cluster.applied).await.ok();
         }
         let entries = self.file.account.iter();
-        let limited: Vec<String> = entries
+        let limited_accounts: Vec<String> = entries
             .filter(|it| it.quota.is_some() || it.rate_limit.is_some())
             .map(|it| it.name.get_ref().clone())
             .filter(|name| cluster.entity(&note_name("account", None, name)).is_some())
             .collect();
-        for name in limited {
+        for name in limited_accounts {
             let limits = self
                 .get(api::GetAccountLimits::new(&name).request())
                 .await?;
@@ -94,14 +94,17 @@ impl Run<'_> {
         &self,
         applied: &BTreeMap<String, String>,
     ) -> anyhow::Result<BTreeMap<String, EntityView>> {
-        let noted = applied
+        let noted_accounts = applied
             .keys()
             .filter_map(|note| note.strip_prefix("iam/")?.split('/').next());
-        let named = self
+        let declared_accounts = self
             .file
             .iam_names()
             .map(|(_, account, _)| account.unwrap_or_default());
-        let wanted: BTreeSet<String> = noted.chain(named).map(str::to_lowercase).collect();
+        let wanted: BTreeSet<String> = noted_accounts
+            .chain(declared_accounts)
+            .map(str::to_lowercase)
+            .collect();
         let accounts = self
             .admin
             .all_entities(EntityKind::Account, None)
@@ -124,8 +127,9 @@ impl Run<'_> {
         let mut entities = BTreeMap::new();
         for name in &wanted {
             let account = Some(name.as_str()).filter(|it| !it.is_empty());
-            let is_it = |it: &EntityView| it.id == *name || it.name.eq_ignore_ascii_case(name);
-            if account.is_some() && !accounts.iter().any(is_it) {
+            let is_this_account =
+                |it: &EntityView| it.id == *name || it.name.eq_ignore_ascii_case(name);
+            if account.is_some() && !accounts.iter().any(is_this_account) {
                 continue;
             }
             for &kind in &kinds {

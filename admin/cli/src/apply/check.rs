@@ -49,28 +49,29 @@ impl Admin {
         account: &EntityView,
         file: &ClusterFile,
     ) -> anyhow::Result<Vec<Remark>> {
-        let is_this = |given: Option<&str>| {
+        let is_this_account = |given: Option<&str>| {
             let given = given.unwrap_or(FIRST_NAME);
             given == account.id || given.eq_ignore_ascii_case(&account.name)
         };
         let key = |kind: &str, name: &str| note_name(kind, None, name);
-        let named = file.iam_names().filter(|it| is_this(it.1));
-        let named = BTreeSet::from_iter(named.map(|it| key(it.0, it.2.get_ref())));
+        let declared_names = file.iam_names().filter(|it| is_this_account(it.1));
+        let declared_names =
+            BTreeSet::from_iter(declared_names.map(|it| key(it.0, it.2.get_ref())));
         let users = file.user.iter().map(|it| ("user", it.clone(), false));
         let groups = file.group.iter().map(|it| ("group", it.clone(), false));
         let roles = file.role.iter();
         let roles = roles.map(|it| ("role", it.holder(), it.settings().trust.is_some()));
         let holders = users.chain(groups).chain(roles);
-        let holders = holders.filter(|it| is_this(it.1.account.as_deref()));
+        let holders = holders.filter(|it| is_this_account(it.1.account.as_deref()));
         let holders = BTreeMap::from_iter(holders.map(|it| (key(it.0, it.1.name.get_ref()), it)));
 
-        let (mut found, mut place) = (Vec::new(), String::new());
+        let (mut found, mut account_suffix) = (Vec::new(), String::new());
         if account.name != FIRST_NAME {
-            place = format!(" in account {}", account.name);
+            account_suffix = format!(" in account {}", account.name);
             if !file
                 .account
                 .iter()
-                .any(|it| is_this(Some(it.name.get_ref())))
+                .any(|it| is_this_account(Some(it.name.get_ref())))
             {
                 found.push(remark(format!("account {}", account.name), NOT_IN_FILE));
             }
@@ -80,16 +81,16 @@ impl Admin {
             for entity in self.all_entities(kind, Some(&account.id)).await?.entities {
                 let (key, what) = (
                     key(&kind.to_string(), &entity.name),
-                    format!("IAM {kind} {}{place}", entity.name),
+                    format!("IAM {kind} {}{account_suffix}", entity.name),
                 );
                 // A built-in policy can't be edited, and a policy that is not attached grants nothing.
                 let is_harmless = kind == Policy
                     && (entity.attachments == 0 || builtin::find(&entity.arn).is_some());
-                if !named.contains(&key) && !is_harmless {
+                if !declared_names.contains(&key) && !is_harmless {
                     found.push(remark(what.clone(), NOT_IN_FILE));
                 }
                 let declared = holders.get(&key);
-                found.extend(rights(&what, &entity, declared.map(|it| &it.1)));
+                found.extend(undeclared_rights(&what, &entity, declared.map(|it| &it.1)));
                 if declared.is_none_or(|it| !it.2) {
                     found.extend(trust(&what, &entity, account));
                 }
@@ -101,7 +102,11 @@ impl Admin {
 
 /// Reports the groups, attached policies and inline policies of a user, group or role. A list that
 /// the file's `entry` declares is skipped, because the plan covers it.
-fn rights(holder: &str, entity: &EntityView, entry: Option<&HolderEntry>) -> Vec<Remark> {
+fn undeclared_rights(
+    holder: &str,
+    entity: &EntityView,
+    entry: Option<&HolderEntry>,
+) -> Vec<Remark> {
     let mut found = Vec::new();
     if entry.is_none_or(|it| it.groups.is_none()) {
         let member = |group| {
@@ -123,7 +128,7 @@ fn rights(holder: &str, entity: &EntityView, entry: Option<&HolderEntry>) -> Vec
     }
     if entry.is_none_or(|it| it.inline.is_none()) {
         let inline = |(name, text): (&String, &String)| {
-            document(format!("inline policy {name} of {holder}"), text)
+            document_remark(format!("inline policy {name} of {holder}"), text)
         };
         found.extend(entity.inline.iter().map(inline));
     }
@@ -134,9 +139,11 @@ fn rights(holder: &str, entity: &EntityView, entry: Option<&HolderEntry>) -> Vec
 fn trust(role: &str, entity: &EntityView, account: &EntityView) -> Option<Remark> {
     let text = entity.role.as_ref()?.trust.as_deref()?;
     let parsed: Value = serde_json::from_str(policy_json(text)).unwrap_or_default();
-    let is_own = |it: &Value| it["Principal"] == json!({"AWS": account.arn});
-    let is_default = words::items(&parsed["Statement"]).iter().all(is_own);
-    (!is_default).then(|| document(format!("trust policy of {role}"), text))
+    let trusts_own_account = |it: &Value| it["Principal"] == json!({"AWS": account.arn});
+    let is_default = words::items(&parsed["Statement"])
+        .iter()
+        .all(trusts_own_account);
+    (!is_default).then(|| document_remark(format!("trust policy of {role}"), text))
 }
 
 fn bucket_policy(
@@ -156,7 +163,7 @@ fn bucket_policy(
     }
     if entry.is_none_or(|it| it.access_policy.is_none()) {
         let policy = access.policy.as_deref();
-        found.extend(policy.map(|it| document(format!("policy of bucket {name}"), it)));
+        found.extend(policy.map(|it| document_remark(format!("policy of bucket {name}"), it)));
         // Public access is a separate item, so that accepting a private policy does not also accept
         // a later public one.
         if policy.is_some() && access.otherwise_public {
@@ -195,7 +202,7 @@ pub(super) fn root_keys(view: &KeysView) -> Vec<Remark> {
     .collect()
 }
 
-fn document(what: String, text: &str) -> Remark {
+fn document_remark(what: String, text: &str) -> Remark {
     remark(what, &words::policy(Some(text)).join("; "))
 }
 

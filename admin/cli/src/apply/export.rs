@@ -174,7 +174,7 @@ impl Admin {
         let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
         let retention = self.fetch_if_allowed(api::GetBucketRetention::new(name));
         // The export must still work if the access key lacks this action.
-        let (retention, gap) = match retention.await? {
+        let (retention, omission_comment) = match retention.await? {
             Some(retention) => (retention, None),
             None => (RetentionView::default(), Some(NO_RETENTION)),
         };
@@ -212,7 +212,7 @@ impl Admin {
             .with("versioning", retention.versioning.then_some(true))
             .with("object_lock", object_lock(retention.object_lock))
             .with("lifecycle", list(rules))
-            .with_comment(gap.or(retention.has_other_rules.then_some(OTHER_RULES)))
+            .with_comment(omission_comment.or(retention.has_other_rules.then_some(OTHER_RULES)))
             .with("quota", quota(bucket.quota))
             .with("rate_limit", rate_limit(bucket.rate_limit))
             .with("public", public)
@@ -297,7 +297,7 @@ fn node(node: &NodeView, all: &RegionsView) -> anyhow::Result<Entry> {
         .with("region", region.filter(|_| all.regions.len() > 1))
         .with("zone", Some(node.zone.as_str()).filter(|it| !it.is_empty()))
         .with("drives", Some(drives))
-        .with("drive_classes", texts_by_name(&classes)))
+        .with("drive_classes", string_table(&classes)))
 }
 
 fn policy(policy: &PolicyView) -> anyhow::Result<Entry> {
@@ -388,10 +388,10 @@ fn filter(filter: &ObjectFilter) -> Value {
         ),
         ("below", filter.below_bytes.map(size)),
         ("class", filter.storage_class.as_deref().map(Value::from)),
-        ("tags", texts_by_name(&filter.tags)),
+        ("tags", string_table(&filter.tags)),
     ])
 }
 
-fn texts_by_name(texts: &BTreeMap<String, String>) -> Option<Value> {
+fn string_table(texts: &BTreeMap<String, String>) -> Option<Value> {
     (!texts.is_empty()).then(|| texts.clone().into())
 }

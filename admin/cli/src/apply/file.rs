@@ -347,9 +347,9 @@ impl ClusterFile {
             });
         }
         file.check(text)?;
-        let of_buckets = file.bucket.iter().flat_map(BucketEntry::prefix_warnings);
-        let of_policies = file.policy.iter().flat_map(PolicyEntry::prefix_warnings);
-        file.warnings = of_buckets.chain(of_policies).collect();
+        let bucket_warnings = file.bucket.iter().flat_map(BucketEntry::prefix_warnings);
+        let policy_warnings = file.policy.iter().flat_map(PolicyEntry::prefix_warnings);
+        file.warnings = bucket_warnings.chain(policy_warnings).collect();
         Ok(file)
     }
 
@@ -498,12 +498,12 @@ quota = { bytes = "500GiB" }
 mod tests {
     use super::*;
 
-    fn refused(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         ClusterFile::parse(text).unwrap_err().to_string()
     }
 
     #[test]
-    fn the_manuals_file_and_the_sample_are_good() {
+    fn documented_examples_and_the_sample_parse() {
         let manual = include_str!("../../../../docs/cluster-file.md");
         let examples: Vec<&str> = manual.split("```toml\n").skip(1).collect();
         assert!(examples.len() >= 3);
@@ -520,12 +520,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_from_another_editor_is_the_same_file() {
+    fn byte_order_mark_and_crlf_are_accepted() {
         let windows = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
         let file = ClusterFile::parse(&decoded(&windows)).unwrap();
         assert_eq!(file.node[0].name(), "n1");
         let wrong = format!("\u{feff}{}", "[[node]]\r\nname = \"n1\"\r\nzne = \"a\"\r\n");
-        assert!(refused(&decoded(&wrong)).starts_with("line 3, column 1: unknown field `zne`"));
+        assert!(parse_error(&decoded(&wrong)).starts_with("line 3, column 1: unknown field `zne`"));
     }
 
     #[test]
@@ -582,7 +582,7 @@ mod tests {
                 "`website`: A value for IndexDocument",
             ),
         ] {
-            let message = refused(&format!("[[bucket]]\nname = \"films\"\n{setting}"));
+            let message = parse_error(&format!("[[bucket]]\nname = \"films\"\n{setting}"));
             assert!(
                 message.starts_with("line 2") && message.contains(expected),
                 "{message}"
@@ -591,16 +591,16 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_is_told_what_one_looks_like() {
+    fn empty_file_error_shows_an_example() {
         for text in ["", "\u{feff}", "# later\r\n", "node = []"] {
-            let message = refused(&decoded(text));
+            let message = parse_error(&decoded(text));
             assert!(message.contains("describes nothing"), "{message}");
             assert!(message.contains("[[node]]\nname = \"n1\""), "{message}");
         }
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line() {
+    fn errors_include_the_line_and_column() {
         let node = "[[node]]\nname = \"n1\"\n";
         for (text, expected) in [
             ("[[nodes]]", "line 1, column 3: unknown field `nodes`"),
@@ -715,9 +715,9 @@ mod tests {
                 "line 2, column 8: a policy name has",
             ),
         ] {
-            let message = refused(text);
+            let message = parse_error(text);
             assert!(message.starts_with(expected), "{text:?}: {message}");
         }
-        assert!(refused("[node]\nname = \"a\"").contains("two brackets"));
+        assert!(parse_error("[node]\nname = \"a\"").contains("two brackets"));
     }
 }

@@ -170,11 +170,11 @@ pub(super) struct Change {
 }
 
 impl Change {
-    fn showing(&mut self, differences: impl IntoIterator<Item = Difference>) {
+    fn add_differences(&mut self, differences: impl IntoIterator<Item = Difference>) {
         self.differences.extend(differences);
     }
 
-    fn causing(&mut self, effect: Effect) -> &mut Self {
+    fn with_effect(&mut self, effect: Effect) -> &mut Self {
         self.effect = Some(effect);
         self
     }
@@ -228,7 +228,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     keys::note(file, cluster, &mut current);
     retention::note(file, cluster, &mut current);
     account_limits::note(file, cluster, &mut current);
-    let is_deleted = |name: &&String| !is_in_file(file, name) && !cluster.has(name);
+    let is_deleted = |name: &&String| !is_in_file(file, name) && !cluster.item_exists(name);
     let deleted = cluster.applied.keys().filter(is_deleted);
     let mut notes: BTreeMap<_, _> = deleted.map(|name| (name.clone(), None)).collect();
     current.retain(|name, value| cluster.applied.get(name) != Some(value));
@@ -261,7 +261,7 @@ fn is_in_file(file: &ClusterFile, note: &str) -> bool {
 impl Cluster {
     /// Returns whether the item that `note` refers to exists. An item of a kind that was not read
     /// is assumed to exist.
-    fn has(&self, note: &str) -> bool {
+    fn item_exists(&self, note: &str) -> bool {
         let (kind, rest) = note.split_once('/').unwrap_or((note, ""));
         let name = rest.split('/').next().unwrap_or_default();
         match kind {
@@ -381,10 +381,10 @@ impl Plan {
 
     /// Reports a manual change that is left in place.
     fn keep_manual_change(&mut self, what: String, reason: &str) {
-        self.leave(what, format!("{reason} (override with --yes)"));
+        self.leave_unchanged(what, format!("{reason} (override with --yes)"));
     }
 
-    fn leave(&mut self, what: String, reason: impl Into<String>) {
+    fn leave_unchanged(&mut self, what: String, reason: impl Into<String>) {
         let reason = reason.into();
         self.left.push(Remark { what, reason });
     }
@@ -462,7 +462,7 @@ impl Plan {
             if self.needs_change(what, &setting, cluster, options) {
                 let label = setting.name().replace('_', " ");
                 self.add_change(stage, format!("set the {label} of {what}"), request)
-                    .showing([setting.difference()]);
+                    .add_differences([setting.difference()]);
             }
         }
     }

@@ -75,7 +75,7 @@ impl Report {
     }
 
     /// Returns whether `change` was already attempted.
-    pub(super) fn has(&self, change: &Change) -> bool {
+    pub(super) fn was_attempted(&self, change: &Change) -> bool {
         self.changes
             .iter()
             .any(|(it, _)| it.description == change.description)
@@ -116,14 +116,14 @@ impl Report {
     }
 
     /// Prints the differences from the file that remain.
-    fn print_plan(&self, last: &Plan) -> anyhow::Result<()> {
-        for change in last.changes.iter().filter(|_| self.is_dry_run) {
+    fn print_plan(&self, final_plan: &Plan) -> anyhow::Result<()> {
+        for change in final_plan.changes.iter().filter(|_| self.is_dry_run) {
             self.print_change(&format!("would {}", change.description), change)?;
         }
-        for Remark { what, reason } in &last.left {
+        for Remark { what, reason } in &final_plan.left {
             self.print_line(&format!("not changed: {what}: {reason}"))?;
         }
-        for Remark { what, reason } in &last.problems {
+        for Remark { what, reason } in &final_plan.problems {
             self.print_line(&format!("! {what}: {reason}"))?;
         }
         Ok(())
@@ -151,15 +151,16 @@ impl Report {
         }
     }
 
-    /// Prints the summary. `last` is the final plan, which lists the remaining differences from the
+    /// Prints the summary. `final_plan` is the final plan, which lists the remaining differences from the
     /// file.
-    pub(super) fn finish(mut self, last: Plan) -> anyhow::Result<()> {
-        self.print_plan(&last)?;
+    pub(super) fn finish(mut self, final_plan: Plan) -> anyhow::Result<()> {
+        self.print_plan(&final_plan)?;
         // A failed change counts as done if the final plan no longer needs it. That happens when a
         // request was repeated after a lost response, or when another client made the same change.
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_));
         let is_pending = |change: &Change| {
-            last.changes
+            final_plan
+                .changes
                 .iter()
                 .any(|it| it.description == change.description)
         };
@@ -172,15 +173,15 @@ impl Report {
         }
         self.changes = changes;
         let failed = self.changes.iter().filter(|(_, it)| has_failed(it)).count();
-        let failed = failed + last.problems.len();
-        let is_idle = self.changes.is_empty() && last.changes.is_empty();
+        let failed = failed + final_plan.problems.len();
+        let is_idle = self.changes.is_empty() && final_plan.changes.is_empty();
         if is_idle && failed == 0 {
-            self.print_line(match last.left.is_empty() {
+            self.print_line(match final_plan.left.is_empty() {
                 true => "nothing to do: the store matches the file",
                 false => "nothing else to do",
             })?;
         }
-        self.print_json(last, None)?;
+        self.print_json(final_plan, None)?;
         match failed {
             0 => Ok(()),
             1 => bail!("one item could not be applied: see above"),
@@ -188,7 +189,7 @@ impl Report {
         }
     }
 
-    fn print_json(self, last: Plan, undeclared: Option<Vec<Remark>>) -> anyhow::Result<()> {
+    fn print_json(self, final_plan: Plan, undeclared: Option<Vec<Remark>>) -> anyhow::Result<()> {
         if !self.is_json {
             return Ok(());
         }
@@ -200,13 +201,13 @@ impl Report {
             };
             ChangeView::new(change, state, reason)
         });
-        let planned = last.changes.into_iter().filter(|_| self.is_dry_run);
+        let planned = final_plan.changes.into_iter().filter(|_| self.is_dry_run);
         let planned = planned.map(|change| ChangeView::new(change, "planned", None));
         let view = View {
             dry_run: self.is_dry_run,
             changes: tried.chain(planned).collect(),
-            left: last.left,
-            problems: last.problems,
+            left: final_plan.left,
+            problems: final_plan.problems,
             undeclared,
         };
         out(&format!("{}\n", serde_json::to_string(&view)?))

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_is_shown_in_words() {
+    fn quota_is_formatted_for_a_table() {
         let quota = |bytes, objects| QuotaView { bytes, objects };
         assert_eq!(short(&quota(None, None)), "-");
         assert_eq!(short(&quota(None, Some(7))), "7 objects");

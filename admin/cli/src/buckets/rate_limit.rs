@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_is_shown_in_words() {
+    fn rate_limit_is_formatted_for_tables_and_messages() {
         let limit = |requests_per_second, bytes_per_second| RateLimitView {
             requests_per_second,
             bytes_per_second,

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_a_host_and_a_port() {
+    fn endpoint_urls_are_parsed_and_validated() {
         for (text, authority) in [
             ("http://127.0.0.1:9001", "127.0.0.1:9001"),
             ("http://[::1]:9001/", "[::1]:9001"),

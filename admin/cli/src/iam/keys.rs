@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_a_time_from_now_or_a_date() {
+    fn expiry_accepts_a_duration_or_a_date() {
         assert_eq!(expiry_seconds("2d", 5), Some(172_805));
         assert_eq!(expiry_seconds("1970-01-02", 5), Some(86_400));
         assert_eq!(expiry_seconds("1970-01-02T01:00:00+01:00", 5), Some(86_400));

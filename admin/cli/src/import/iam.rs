@@ -192,7 +192,7 @@ impl<'a> Importer<'a> {
             "a user's name is up to 64 of A-Z, a-z, 0-9 and +=,.@_-. Create it under another name"
         );
         let policies = self.imported_policies(&user.policies)?;
-        self.require("group", &user.groups)?;
+        self.ensure_not_skipped("group", &user.groups)?;
         let groups: BTreeSet<String> = user.groups.iter().map(|it| valid_name(it)).collect();
         ensure!(
             groups.len() <= GROUPS_PER_USER,
@@ -347,7 +347,7 @@ impl<'a> Importer<'a> {
     /// Maps MinIO's policy names to the names in this store. As in MinIO, a policy that does not
     /// exist has no effect.
     fn imported_policies(&self, sources: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
-        self.require("policy", sources)?;
+        self.ensure_not_skipped("policy", sources)?;
         let names: BTreeSet<String> = sources
             .iter()
             .filter_map(|it| self.policies.get(it.as_str()).cloned())
@@ -359,7 +359,7 @@ impl<'a> Importer<'a> {
         Ok(names)
     }
 
-    fn require(&self, kind: &str, names: &BTreeSet<String>) -> anyhow::Result<()> {
+    fn ensure_not_skipped(&self, kind: &str, names: &BTreeSet<String>) -> anyhow::Result<()> {
         for needed in names.iter().map(|name| entry(kind, name)) {
             ensure!(
                 !self.skipped.contains(&needed),

@@ -116,7 +116,7 @@ fn list(heading: &str, lines: &[String]) -> String {
 fn describe_forecast(volumes: &BTreeMap<String, VolumeView>) -> String {
     let mut text = String::new();
     for (folders, view) in volumes {
-        text += &leftovers(&printable(folders), view);
+        text += &describe_leftovers(&printable(folders), view);
         text += &list(
             "This store lacks the following, or has it in a weaker form:",
             &view.left_out,
@@ -127,7 +127,7 @@ fn describe_forecast(volumes: &BTreeMap<String, VolumeView>) -> String {
     text
 }
 
-fn leftovers(folders: &str, view: &VolumeView) -> String {
+fn describe_leftovers(folders: &str, view: &VolumeView) -> String {
     if view.loose_files.count + view.remnants.count + view.open_uploads == 0 {
         return format!("{folders} has no loose files, remnants or open uploads.\n");
     }

@@ -110,18 +110,19 @@ impl Admin {
                 outcomes.len() as u64,
                 buckets.len() as u64,
             ));
-            let is_repeated = existing.iter().any(|it| {
-                let is_same_store = match &it.link {
-                    Some(link) => *link == new.link,
-                    None => it
-                        .source_url
-                        .as_ref()
-                        .is_some_and(|it| it.trim_end_matches('/') == url),
-                };
-                it.bucket == *bucket && is_same_store && it.source_bucket == new.source_bucket
-            }) && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror)
-                == new.mirror_back;
-            let started = match is_repeated {
+            let was_started_earlier =
+                existing.iter().any(|it| {
+                    let is_same_store = match &it.link {
+                        Some(link) => *link == new.link,
+                        None => it
+                            .source_url
+                            .as_ref()
+                            .is_some_and(|it| it.trim_end_matches('/') == url),
+                    };
+                    it.bucket == *bucket && is_same_store && it.source_bucket == new.source_bucket
+                }) && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror)
+                    == new.mirror_back;
+            let started = match was_started_earlier {
                 true if existing
                     .iter()
                     .any(|it| it.bucket == *bucket && it.link.is_none()) =>

@@ -157,17 +157,17 @@ impl Admin {
     async fn warn_of_other_buckets(&self) -> anyhow::Result<()> {
         let imports = self.imports_of(&[]).await?.imports;
         for link in BTreeSet::from_iter(imports.iter().filter_map(|it| it.link.as_ref())) {
-            let mut others = self.fetch(api::ListLinkBuckets::new(link)).await?.buckets;
-            others.retain(|name| {
+            let mut unimported = self.fetch(api::ListLinkBuckets::new(link)).await?.buckets;
+            unimported.retain(|name| {
                 let mut link_imports = imports
                     .iter()
                     .filter(|it| it.link.as_ref().is_none_or(|it| it == link));
                 link_imports.all(|it| it.source_bucket.as_ref().unwrap_or(&it.bucket) != name)
             });
-            if !others.is_empty() {
+            if !unimported.is_empty() {
                 eprintln!(
                     "warning: these buckets of {link} have no import: {}. `holdfast admin import start` adds them",
-                    printable(&others.join(", "))
+                    printable(&unimported.join(", "))
                 );
             }
         }
@@ -329,7 +329,7 @@ impl Admin {
         buckets: &[String],
         order: ImportOrder,
     ) -> anyhow::Result<ImportsView> {
-        let (mut ordered, mut refusal) = (Vec::new(), Ok(()));
+        let (mut ordered, mut first_error) = (Vec::new(), Ok(()));
         for bucket in buckets {
             match self
                 .fetch(api::AdvanceImport::new(bucket).with(&order))
@@ -341,13 +341,13 @@ impl Admin {
                     let context = format!(
                         "can't sync bucket {bucket}; `holdfast admin status` shows the next step"
                     );
-                    refusal = refusal.and(Err(error.context(context)));
+                    first_error = first_error.and(Err(error.context(context)));
                 }
                 Err(error) => return Err(error),
             }
         }
         let view = self.wait_for_imports(&ordered).await;
-        refusal.and(view)
+        first_error.and(view)
     }
 
     pub(super) async fn wait_for_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {

@@ -108,7 +108,7 @@ fn keys(export: &Export) -> impl Iterator<Item = (&String, (&User, &Key))> {
 /// Returns a hash of everything, except the secret, that determines a key's rights. The policies
 /// are translated first, which sorts the lists that MinIO reorders.
 fn rights_hash(export: &Export, user: &User, key: &Key) -> String {
-    let sorted = |policy: &Value| {
+    let normalized = |policy: &Value| {
         translate(policy, PolicyKind::Identity, usize::MAX)
             .ok()
             .map(|it| it.document)
@@ -119,10 +119,14 @@ fn rights_hash(export: &Export, user: &User, key: &Key) -> String {
         .filter_map(|it| export.groups.get(it))
         .flat_map(|it| &it.policies);
     let names = user.policies.iter().chain(group_policies);
-    let policies = Vec::from_iter(names.filter_map(|it| export.policies.get(it)).map(sorted));
+    let policies = Vec::from_iter(
+        names
+            .filter_map(|it| export.policies.get(it))
+            .map(normalized),
+    );
     let all = json!([
         policies,
-        key.policy().map(sorted),
+        key.policy().map(normalized),
         key.expiration,
         user.is_disabled || key.is_disabled()
     ]);

@@ -145,9 +145,9 @@ impl Admin {
     #[boxed(?Send)]
     pub async fn reconcile(&self, args: ReconcileArgs) -> anyhow::Result<()> {
         if args.confirm {
-            let named = (!args.discard.is_empty()).then(|| args.discard.join(","));
+            let discarded_points = (!args.discard.is_empty()).then(|| args.discard.join(","));
             return self
-                .show(api::ConfirmRestore::new().discard(named), done)
+                .show(api::ConfirmRestore::new().discard(discarded_points), done)
                 .await;
         }
         let view = self.fetch(api::ListBackups).await?;

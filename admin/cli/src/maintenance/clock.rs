@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_doubt_says_both_times_and_what_to_do() {
+    fn untrusted_clock_message_has_both_times_and_the_remedy() {
         let trusted = ClockView {
             trusted: true,
             doubt: None,

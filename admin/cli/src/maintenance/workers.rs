@@ -449,24 +449,26 @@ fn removed(view: &RemovedView) -> String {
 }
 
 /// Formats what the loss of a drive means for the blobs that have fragments on it.
-fn describe_dependents(stake: &DriveDependents) -> String {
+fn describe_dependents(dependents: &DriveDependents) -> String {
     let mut text = format!(
         "{} fragments ({}) will be rebuilt on other drives{}\n",
-        stake.fragments,
-        bytes(stake.bytes),
-        if stake.lost() == 0 {
+        dependents.fragments,
+        bytes(dependents.bytes),
+        if dependents.lost() == 0 {
             "; no object is lost"
         } else {
             ""
         }
     );
-    for (spares, blobs) in &stake.blobs_by_spares {
+    for (spares, blobs) in &dependents.blobs_by_spares {
         text.push_str(&match spares {
             ..0 => format!(
                 "! {blobs} blobs can't be read without it: bring it or other missing drives back\n"
             ),
             0 => format!("! {blobs} blobs have no redundancy until then\n"),
-            more => format!("{blobs} blobs can lose {more} more fragments until then\n"),
+            spare_count => {
+                format!("{blobs} blobs can lose {spare_count} more fragments until then\n")
+            }
         });
     }
     text
@@ -580,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_is_named_by_its_folder_or_the_beginning_of_its_id() {
+    fn drive_is_found_by_folder_or_id_prefix() {
         let drives = [
             drive("0a11ce00", "/d/drives/01"),
             drive("0a22ce00", "/d/drives/02"),
@@ -604,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_a_percentage() {
+    fn pace_is_a_percentage_or_default() {
         for (text, percent) in [("25", Some(25)), ("100%", Some(100)), ("default", None)] {
             assert_eq!(share(text), Ok(SetPace { percent }));
         }
@@ -612,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_says_what_is_at_risk_and_how_long_it_takes() {
+    fn repair_status_shows_the_backlog_and_time_left() {
         let backlog = |fragments, oldest_seconds| OwedView {
             blobs: 3,
             fragments,
@@ -661,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn giving_a_drive_up_says_what_that_means() {
+    fn lost_drive_preview_shows_the_effect_on_blobs() {
         let view = RemovedView {
             drive: "d".to_owned(),
             removed: false,

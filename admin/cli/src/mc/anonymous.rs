@@ -74,13 +74,13 @@ pub(super) fn split(statements: Vec<Value>) -> Vec<Value> {
     )
 }
 
-fn is_only(list: &Value, text: &str) -> bool {
+fn has_only_value(list: &Value, text: &str) -> bool {
     *list == text || *list == json!([text])
 }
 
 fn is_public(statement: &Value) -> bool {
     statement["Effect"] == "Allow"
-        && (statement["Principal"] == "*" || is_only(&statement["Principal"]["AWS"], "*"))
+        && (statement["Principal"] == "*" || has_only_value(&statement["Principal"]["AWS"], "*"))
 }
 
 /// Returns whether [`statements`] or MinIO's `mc` could have written `statement` for `prefix`.
@@ -88,11 +88,11 @@ pub(super) fn is_for(statement: &Value, name: &str, prefix: &str) -> bool {
     let (resource, condition) = (&statement["Resource"], &statement["Condition"]);
     let is_listing = match prefix {
         "" => condition.is_null(),
-        _ => is_only(&condition["StringEquals"]["s3:prefix"], prefix),
+        _ => has_only_value(&condition["StringEquals"]["s3:prefix"], prefix),
     };
     is_public(statement)
-        && (is_only(resource, &arn::object(name, &format!("{prefix}*")))
-            || is_listing && is_only(resource, &arn::bucket(name)))
+        && (has_only_value(resource, &arn::object(name, &format!("{prefix}*")))
+            || is_listing && has_only_value(resource, &arn::bucket(name)))
 }
 
 /// The S3 actions that one kind of public access allows on the bucket and on its objects.

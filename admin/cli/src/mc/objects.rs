@@ -15,7 +15,7 @@ use crate::out;
 use crate::snapshots::text::printable;
 
 const MAX_OBJECT_LEN: u64 = 5 << 30;
-const PIECE_LEN: usize = 256 << 10;
+const READ_CHUNK_LEN: usize = 256 << 10;
 
 enum FileOrObject {
     File(PathBuf),
@@ -155,34 +155,42 @@ pub(super) async fn copy(
                 .map_or_else(|| FileOrObject::File(text.into()), FileOrObject::Object),
         )
     };
-    let (last, sources) = paths.split_last().context("name a source and a target")?;
-    let to = resolve(last)?;
-    let is_folder =
-        is_recursive || sources.len() > 1 || last.ends_with('/') || to.is_folder().await?;
+    let (destination_text, sources) = paths.split_last().context("name a source and a target")?;
+    let to = resolve(destination_text)?;
+    let is_folder = is_recursive
+        || sources.len() > 1
+        || destination_text.ends_with('/')
+        || to.is_folder().await?;
     for text in sources {
         let (from, name) = (resolve(text)?, text.rsplit('/').next().unwrap_or_default());
         // Otherwise a mistyped alias would be taken for a local folder, and the script would
         // succeed.
         ensure!(
             matches!(from, FileOrObject::Object(_)) || matches!(to, FileOrObject::Object(_)),
-            "neither {text} nor {last} begins with an alias: define one with `mc alias set NAME URL KEY SECRET`"
+            "neither {text} nor {destination_text} begins with an alias: define one with `mc alias set NAME URL KEY SECRET`"
         );
         if !from.is_folder().await? {
-            let inside = is_folder.then(|| to.join(name)).transpose()?;
-            transfer(&from, inside.as_ref().unwrap_or(&to))
+            let path_in_folder = is_folder.then(|| to.join(name)).transpose()?;
+            transfer(&from, path_in_folder.as_ref().unwrap_or(&to))
                 .await
                 .with_context(|| format!("can't copy {text}"))?;
-            out(&format!("`{text}` -> `{last}`\n"))?;
+            out(&format!("`{text}` -> `{destination_text}`\n"))?;
             continue;
         }
         ensure!(is_recursive, "{text} is a folder: add --recursive");
-        let named = Path::new(text).file_name().filter(|_| !name.is_empty());
-        let parent = named.map_or(String::new(), |it| format!("{}/", it.to_string_lossy()));
-        for below in from.names_below().await? {
-            let copied =
-                transfer(&from.join(&below)?, &to.join(&format!("{parent}{below}"))?).await;
-            copied.with_context(|| format!("can't copy {below} of {text}"))?;
-            out(&format!("`{}` -> `{last}`\n", printable(&below)))?;
+        let folder_name = Path::new(text).file_name().filter(|_| !name.is_empty());
+        let parent = folder_name.map_or(String::new(), |it| format!("{}/", it.to_string_lossy()));
+        for relative_name in from.names_below().await? {
+            let copied = transfer(
+                &from.join(&relative_name)?,
+                &to.join(&format!("{parent}{relative_name}"))?,
+            )
+            .await;
+            copied.with_context(|| format!("can't copy {relative_name} of {text}"))?;
+            out(&format!(
+                "`{}` -> `{destination_text}`\n",
+                printable(&relative_name)
+            ))?;
         }
     }
     Ok(())
@@ -245,12 +253,12 @@ impl FileOrObject {
         match self {
             Self::File(path) => {
                 let file = tokio::fs::File::open(path).await?;
-                let (len, kind) = (
+                let (len, content_type) = (
                     file.metadata().await?.len(),
                     mime_guess::from_path(path).first_or_octet_stream(),
                 );
                 let pieces = stream::try_unfold(file, |mut file| async {
-                    let mut piece = Vec::with_capacity(PIECE_LEN);
+                    let mut piece = Vec::with_capacity(READ_CHUNK_LEN);
                     let len = file
                         .read_buf(&mut piece)
                         .await
@@ -259,7 +267,7 @@ impl FileOrObject {
                 });
                 Ok((
                     len,
-                    vec![("content-type".to_owned(), kind.to_string())],
+                    vec![("content-type".to_owned(), content_type.to_string())],
                     pieces.boxed(),
                 ))
             }

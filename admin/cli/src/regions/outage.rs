@@ -69,12 +69,17 @@ impl DownArgs {
         }
         let mut choices = BTreeMap::new();
         if self.continue_all || self.stop_all {
-            let all = if self.continue_all {
+            let default_choice = if self.continue_all {
                 Outage::Continue
             } else {
                 Outage::Stop
             };
-            choices.extend(outage.buckets.iter().map(|it| (it.bucket.clone(), all)));
+            choices.extend(
+                outage
+                    .buckets
+                    .iter()
+                    .map(|it| (it.bucket.clone(), default_choice)),
+            );
         }
         choices.extend(self.go_on.iter().map(|it| (it.clone(), Outage::Continue)));
         choices.extend(self.stop.iter().map(|it| (it.clone(), Outage::Stop)));
@@ -130,9 +135,14 @@ pub(super) fn describe_takeover(outage: &OutageView) -> String {
 fn describe(outage: &OutageView) -> String {
     // True for a bucket whose own policy does not wait for the region. A write to it waits only if
     // the request names a storage class whose policy does.
-    let is_by_class = |it: &PromiseView| it.commit.is_none() && it.writes == Outage::Stop;
+    let waits_only_by_storage_class =
+        |it: &PromiseView| it.commit.is_none() && it.writes == Outage::Stop;
     let mut table = headed(&["BUCKET", "COMMIT", "WRITES WHILE THE REGION IS DOWN"]);
-    for promise in outage.buckets.iter().filter(|it| !is_by_class(it)) {
+    for promise in outage
+        .buckets
+        .iter()
+        .filter(|it| !waits_only_by_storage_class(it))
+    {
         let commit = promise.commit.as_deref().unwrap_or("by storage class");
         let writes = match (promise.writes, commit.strip_prefix("semi-sync:")) {
             (Outage::Continue, _) => "continue, and are copied later".to_owned(),
@@ -143,13 +153,13 @@ fn describe(outage: &OutageView) -> String {
         };
         table.add_row([promise.bucket.as_str(), commit, writes.as_str()]);
     }
-    let all = match outage.buckets.iter().all(is_by_class) {
+    let summary = match outage.buckets.iter().all(waits_only_by_storage_class) {
         true => "writes to all buckets continue".to_owned(),
         false => format!("{table}\nwrites to all other buckets continue"),
     };
-    match outage.buckets.iter().any(is_by_class) {
-        true => all + ", except requests whose storage class requires a copy in the region\n",
-        false => all + "\n",
+    match outage.buckets.iter().any(waits_only_by_storage_class) {
+        true => summary + ", except requests whose storage class requires a copy in the region\n",
+        false => summary + "\n",
     }
 }
 
@@ -158,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_buckets_whose_own_policy_waits_are_said_to_stop() {
+    fn only_buckets_whose_own_policy_waits_are_listed_as_stopping() {
         let describe = |buckets: &[(&str, Option<&str>)]| {
             let promise = |(bucket, commit): &(&str, Option<&str>)| PromiseView {
                 bucket: (*bucket).to_owned(),

@@ -21,7 +21,7 @@ use crate::text::progress::{Position, Progress};
 use crate::text::show::{headed, number};
 use crate::text::{dates, units};
 
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a wait tolerates gateway errors, such as those during a database failover.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -150,7 +150,7 @@ impl PinArgs {
                     serde_json::to_string(&status),
                     describe(&status, &pin.place),
                 )?;
-                check(&status)
+                ensure_not_stuck(&status)
             }
             PinCommand::List { place } => {
                 let pins = list(&client, &place)
@@ -309,7 +309,7 @@ async fn wait_until_settled(
                 bytes(pin.bytes)
             );
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let pins = match list(client, &place).await {
             Ok(pins) => pins,
             Err(error) if is_transient(&error) && last_success.elapsed() < FAILURE_TIMEOUT => {
@@ -347,7 +347,7 @@ fn is_transient(error: &Error) -> bool {
     }
 }
 
-fn check(pin: &PinStatus) -> anyhow::Result<()> {
+fn ensure_not_stuck(pin: &PinStatus) -> anyhow::Result<()> {
     let region = &pin.region;
     match pin.state {
         PinState::OverBudget => bail!(

@@ -101,27 +101,27 @@ impl Admin {
         points.retain(|it| args.includes(&it.bucket));
         points.sort_by(|a, b| (&a.bucket, b.taken_ms).cmp(&(&b.bucket, a.taken_ms)));
         let progress = Progress::start(self.json, "restoring objects");
-        let mut all = RestoreReport::default();
+        let mut report = RestoreReport::default();
         for point in points {
             match point.is_used {
                 true => {
-                    self.restore_from_point(point, &args, &mut all, &progress)
+                    self.restore_from_point(point, &args, &mut report, &progress)
                         .await?
                 }
-                false => all.of_earlier_losses.push(point),
+                false => report.of_earlier_losses.push(point),
             }
         }
         match args.dry_run {
-            true => self.preview_others(&args, &mut all, &progress).await?,
-            false => self.restore_others(&args, &mut all, &progress).await?,
+            true => self.preview_others(&args, &mut report, &progress).await?,
+            false => self.restore_others(&args, &mut report, &progress).await?,
         }
         progress.stop();
-        all.objects.sort();
-        self.print_value(&all, |all| describe(all, &args))?;
-        if !all.failed.is_empty() {
-            bail!("{} objects could not be restored", all.failed.len());
+        report.objects.sort();
+        self.print_value(&report, |report| describe(report, &args))?;
+        if !report.failed.is_empty() {
+            bail!("{} objects could not be restored", report.failed.len());
         }
-        if args.undelete && all.points.is_empty() {
+        if args.undelete && report.points.is_empty() {
             bail!(
                 "no key was undeleted, because the last loss has left no snapshot here. While a region is only down, fork \
                  the safe point instead: `holdfast admin fork create BUCKET @REGION NEW-BUCKET`"
@@ -133,23 +133,23 @@ impl Admin {
     async fn restore_others(
         &self,
         args: &RestoreArgs,
-        all: &mut RestoreReport,
+        report: &mut RestoreReport,
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let first = api::RestoreLostObjects::new().bucket(args.bucket.clone());
         let mut next = Some(first.old_access(args.old_access.then_some("true")));
         while let Some(request) = next {
             let page = self.fetch(request.request()).await?;
-            all.restored += page.restored;
-            all.objects.extend(page.objects);
-            all.failed.extend(page.failed);
-            progress.set(all.position());
+            report.restored += page.restored;
+            report.objects.extend(page.objects);
+            report.failed.extend(page.failed);
+            progress.set(report.position());
             next = page.next.map(|it| request.after(Some(it)));
         }
         // A key that could not be restored from a snapshot fails again in this pass and is then
         // listed twice. Remove the duplicates.
-        all.failed.sort();
-        all.failed.dedup();
+        report.failed.sort();
+        report.failed.dedup();
         Ok(())
     }
 
@@ -158,7 +158,7 @@ impl Admin {
     async fn preview_others(
         &self,
         args: &RestoreArgs,
-        all: &mut RestoreReport,
+        report: &mut RestoreReport,
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let mut next = Some(api::ListLostVersions::new());
@@ -167,17 +167,17 @@ impl Admin {
             for lost in page.versions {
                 if let Some(written_ms) = lost.fallback_ms
                     && args.includes(&lost.bucket)
-                    && all.is_new(&lost.bucket, &lost.key)
+                    && report.is_new(&lost.bucket, &lost.key)
                 {
-                    all.restored += 1;
-                    all.objects.push(ReturnedObjectView {
+                    report.restored += 1;
+                    report.objects.push(ReturnedObjectView {
                         bucket: lost.bucket,
                         key: lost.key,
                         written_ms,
                     });
                 }
             }
-            progress.set(all.position());
+            progress.set(report.position());
             next = page.next.map(|it| request.after(Some(it)));
         }
         Ok(())
@@ -187,7 +187,7 @@ impl Admin {
         &self,
         point: LossPointView,
         args: &RestoreArgs,
-        all: &mut RestoreReport,
+        overall_report: &mut RestoreReport,
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let body = RecoveryRequest {
@@ -210,14 +210,17 @@ impl Admin {
             let mut page = self
                 .fetch(api::RecoverObjects::new(bucket).after(after).with(&body))
                 .await?;
-            page.restored.retain(|key| all.is_new(bucket, key));
-            page.undeleted.retain(|key| all.is_new(bucket, key));
-            page.objects.retain(|it| all.is_new(bucket, &it.key));
-            all.objects.extend(page.objects);
+            page.restored
+                .retain(|key| overall_report.is_new(bucket, key));
+            page.undeleted
+                .retain(|key| overall_report.is_new(bucket, key));
+            page.objects
+                .retain(|it| overall_report.is_new(bucket, &it.key));
+            overall_report.objects.extend(page.objects);
             report.restored += page.restored.len() as u64;
             report.undeleted += page.undeleted.len() as u64;
             report.left_deleted += page.left_deleted;
-            all.failed.extend(
+            overall_report.failed.extend(
                 page.failed
                     .iter()
                     .map(|it| format!("{bucket}/{}: {}", it.key, it.reason)),
@@ -228,36 +231,40 @@ impl Admin {
                     .chain(page.undeleted)
                     .filter(|_| args.dry_run),
             );
-            progress.set(all.position());
+            progress.set(overall_report.position());
             after = page.next;
             if after.is_none() {
-                all.restored += report.restored;
+                overall_report.restored += report.restored;
                 let counted = report.keys.iter().map(|key| (bucket.clone(), key.clone()));
-                all.counted.extend(counted);
-                all.points.push(report);
+                overall_report.counted.extend(counted);
+                overall_report.points.push(report);
                 return Ok(());
             }
         }
     }
 }
 
-fn describe(all: &RestoreReport, args: &RestoreArgs) -> String {
+fn describe(report: &RestoreReport, args: &RestoreArgs) -> String {
     let mut lines = vec![match args.dry_run {
         true => format!(
             "dry run: would restore the previous version of {} objects",
-            all.restored
+            report.restored
         ),
-        false => format!("restored the previous version of {} objects", all.restored),
+        false => format!(
+            "restored the previous version of {} objects",
+            report.restored
+        ),
     }];
-    lines.extend(all.objects.iter().take(OBJECTS_SHOWN).map(|it| {
+    lines.extend(report.objects.iter().take(OBJECTS_SHOWN).map(|it| {
         let (key, time) = (it.key.escape_debug(), time_text(it.written_ms));
         format!("  {}/{key}, as written at {time}", it.bucket)
     }));
-    if all.objects.len() > OBJECTS_SHOWN {
+    if report.objects.len() > OBJECTS_SHOWN {
         lines.push("  and more: `--json` lists all".to_owned());
     }
     lines.extend(
-        all.failed
+        report
+            .failed
             .iter()
             .map(|it| format!("not restored: {}", it.escape_debug())),
     );
@@ -268,10 +275,10 @@ fn describe(all: &RestoreReport, args: &RestoreArgs) -> String {
             it.bucket, it.snapshot
         )
     };
-    lines.extend(all.of_earlier_losses.iter().map(unused));
+    lines.extend(report.of_earlier_losses.iter().map(unused));
     lines.join("\n")
         + "\n"
-        + &String::from_iter(all.points.iter().map(|it| describe_point(it, args)))
+        + &String::from_iter(report.points.iter().map(|it| describe_point(it, args)))
 }
 
 fn describe_point(report: &PointReport, args: &RestoreArgs) -> String {

@@ -122,6 +122,6 @@ fn table(points: &[SafePointView], now_ms: u64) -> String {
     }
     match points.len().saturating_sub(MAX_ROWS) {
         0 => format!("{table}\n"),
-        more => format!("{table}\nand {more} that are no older: `--json` lists all\n"),
+        omitted => format!("{table}\nand {omitted} that are no older: `--json` lists all\n"),
     }
 }

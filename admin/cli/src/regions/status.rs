@@ -48,11 +48,11 @@ pub(super) fn describe(view: &ReplicationView) -> String {
              `holdfast admin status` there shows what is at risk"
         )
     }));
-    let searches = view.unsearched.iter().filter(|it| !it.is_damaged);
-    lines.extend(searches.map(|search| {
+    let scans = view.unsearched.iter().filter(|it| !it.is_damaged);
+    lines.extend(scans.map(|scan| {
         format!(
             "scanning bucket {} for existing objects to copy to {}: {} versions so far",
-            search.bucket, search.region, search.versions
+            scan.bucket, scan.region, scan.versions
         )
     }));
     lines.extend(view.missed.iter().map(|missed| {

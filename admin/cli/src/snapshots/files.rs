@@ -100,17 +100,19 @@ impl FilesArgs {
         match &self.command {
             FilesCommand::Show { place } => path(place).show().await,
             FilesCommand::Restore(args) => path(&args.place).restore(args).await,
-            FilesCommand::Keep { place, window, yes } => path(place).keep(window.0, *yes).await,
+            FilesCommand::Keep { place, window, yes } => {
+                path(place).set_window(window.0, *yes).await
+            }
         }
     }
 }
 
 impl Path<'_> {
-    fn request(&self, method: Method, word: &str, value: Option<&str>) -> Request {
+    fn request(&self, method: Method, subresource: &str, value: Option<&str>) -> Request {
         let request = self.client.request(method, &self.place.bucket, "");
         let path = Some(self.place.prefix.as_str()).filter(|it| !it.is_empty());
         request
-            .query(word, value.unwrap_or_default())
+            .query(subresource, value.unwrap_or_default())
             .optional_query("path", path)
     }
 
@@ -165,7 +167,7 @@ impl Path<'_> {
         ))
     }
 
-    async fn keep(&self, seconds: Option<u64>, is_confirmed: bool) -> anyhow::Result<()> {
+    async fn set_window(&self, seconds: Option<u64>, is_confirmed: bool) -> anyhow::Result<()> {
         if !self.place.prefix.is_empty() {
             bail!(
                 "the window covers the whole bucket: name it as s3://{}",
@@ -190,19 +192,19 @@ impl Path<'_> {
     }
 
     async fn restore(&self, args: &RestoreArgs) -> anyhow::Result<()> {
-        let request = |method, word| {
-            let request = self.request(method, word, args.to.as_deref());
+        let request = |method, subresource| {
+            let request = self.request(method, subresource, args.to.as_deref());
             request.optional_query("keep-new", args.keep_new.then_some("true"))
         };
         let newest = async || {
-            self.job(self.request(Method::GET, "x-holdfast-restore", None))
+            self.fetch_restore(self.request(Method::GET, "x-holdfast-restore", None))
                 .await
         };
         let restore = if args.yes {
-            self.job(request(Method::POST, "x-holdfast-restore"))
+            self.fetch_restore(request(Method::POST, "x-holdfast-restore"))
                 .await?
         } else if args.cancel {
-            self.job(request(Method::POST, "x-holdfast-restore-cancel"))
+            self.fetch_restore(request(Method::POST, "x-holdfast-restore-cancel"))
                 .await?
         } else if args.wait {
             newest().await?
@@ -217,7 +219,7 @@ impl Path<'_> {
         report_restore(restore, (!args.cancel).then_some(newest), self.json).await
     }
 
-    async fn job(&self, request: Request) -> anyhow::Result<RestoreView> {
+    async fn fetch_restore(&self, request: Request) -> anyhow::Result<RestoreView> {
         let restore: Option<serde_json::Map<String, Value>> = self.fetch(request).await?;
         let mut restore = restore.with_context(|| {
             format!(

@@ -126,20 +126,20 @@ impl Admin {
                 self.fetch(api::GetFork::new(&name)).await?;
                 let list = api::ListBuckets::new().prefix(Some(&name)).limit(Some(1));
                 let bucket = self.fetch(list.request()).await?.buckets.pop();
-                let own = bucket
+                let own_objects = bucket
                     .filter(|it| it.name == name)
                     .context("the fork no longer exists")?
                     .objects;
                 if !yes {
                     bail!(
                         "nothing was changed: add --yes to delete fork {name} permanently. It has {} of its own",
-                        versions(own)
+                        versions(own_objects)
                     );
                 }
                 let job = Job {
                     start: api::DeleteFork::new(&name).request(),
                     step: "deleting",
-                    total: own.count,
+                    total: own_objects.count,
                     result: format!("deleted fork {name}"),
                 };
                 self.run_fork_job(&name, job, no_wait).await

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_needs_its_unit_or_is_off() {
+    fn duration_requires_a_unit_or_off() {
         assert_eq!(OrOff::seconds("7d"), Ok(OrOff(Some(604_800))));
         assert_eq!(OrOff::seconds("off"), Ok(OrOff(None)));
         assert!(OrOff::seconds("7").is_err());

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_report_has_the_skipped_keys_and_the_command_that_undoes_it() {
+    fn report_lists_skipped_keys_and_the_undo_command() {
         let text = describe(&restore());
         assert!(
             text.contains("  skipped a\\nb: it is locked\n  and 2 more\n"),
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_left_follows_the_rate_so_far() {
+    fn time_left_is_estimated_from_the_rate_so_far() {
         assert_eq!(position(&restore(), 60_000), "25 %, about 3 min left");
     }
 }

@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_one_word_for_the_shell() {
+    fn shell_quoting_yields_one_argument() {
         assert_eq!(shell_quoted("raw/2026-"), "raw/2026-");
         assert_eq!(shell_quoted("it's $x"), r"'it'\''s $x'");
         assert_eq!(shell_quoted("a\n'é"), r"$'a\x0a\x27\xc3\xa9'");
     }
 
     #[test]
-    fn durations_and_times_can_be_given_back() {
+    fn durations_and_times_are_formatted_in_the_syntax_of_flags() {
         for text in ["7d", "36h", "90m", "61s"] {
             assert_eq!(exact(crate::text::units::seconds(text).unwrap()), text);
         }

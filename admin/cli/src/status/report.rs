@@ -362,17 +362,20 @@ fn blobs_and_bytes(blobs: CountView) -> String {
 
 /// Formats the usable free space, in object bytes.
 fn usable(room: &RoomView) -> String {
-    let without = room.bytes_without_a_node;
-    let without = without.map(|left| match left {
+    let without_node = room.bytes_without_a_node;
+    let without_node = without_node.map(|left| match left {
         0 => "; none at full redundancy with one node lost".to_owned(),
         left => format!("; {} with one node lost", bytes(left)),
     });
-    let (policy, without) = (&room.policy, without.unwrap_or_default());
+    let (policy, without_node) = (&room.policy, without_node.unwrap_or_default());
     let layout = on_class(&room.layout, &room.drive_class);
     match room.bytes {
         // Writes may still succeed with reduced redundancy, so don't say that the store is full.
         0 => format!("none at full redundancy in policy {policy} ({layout})"),
-        left => format!("{} in policy {policy} ({layout}){without}", bytes(left)),
+        left => format!(
+            "{} in policy {policy} ({layout}){without_node}",
+            bytes(left)
+        ),
     }
 }
 
@@ -466,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_confirms_no_commit_stops_writes_and_heartbeats() {
+    fn stalled_database_shows_reads_only_and_unknown_processes() {
         let mut view = example();
         view["readiness"]["writes"] = json!(true);
         view["verdict"] = json!("critical");
@@ -478,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_one_problem_with_one_next_step() {
+    fn grouped_findings_count_as_one_problem() {
         let mut view = example();
         view["readiness"]["writes"] = json!(true);
         view["verdict"] = json!("critical");
@@ -497,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_are_not_exact_say_so() {
+    fn inexact_numbers_are_marked() {
         let mut view = example();
         view["inexact"] = json!({"garbage": "at-least", "debts": "about"});
         assert_shown(

@@ -42,7 +42,7 @@ pub enum NodeCommand {
     },
 }
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
@@ -120,7 +120,7 @@ impl Admin {
                 eprintln!("waiting, because {names} may not stop: {reasons}");
                 next_report = Instant::now() + REPORT_EVERY;
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -410,7 +410,7 @@ fn policies(view: &PoliciesView) -> String {
         table.add_row([
             Cell::new(&policy.name),
             Cell::new(on_class(&policy.layout, &policy.drive_class)),
-            Cell::new(small(policy)),
+            Cell::new(small_objects_text(policy)),
             Cell::new(format!("{:?}", policy.protect).to_lowercase()),
             number(policy.rules.len().to_string()),
             Cell::new(regions),
@@ -421,7 +421,7 @@ fn policies(view: &PoliciesView) -> String {
     format!("{table}\n")
 }
 
-fn small(policy: &PolicyView) -> String {
+fn small_objects_text(policy: &PolicyView) -> String {
     match policy.copies_up_to_bytes {
         0 => "same layout".to_owned(),
         up_to => format!("{} up to {}", policy.small_layout, bytes(up_to)),
@@ -443,7 +443,7 @@ fn policy(policy: &PolicyView) -> String {
         Ok(layout) if layout.m() == 0 => writeln!(text, "; it has no redundancy"),
         _ => writeln!(text, "; each write survives the loss of one {protect}"),
     };
-    let _ = writeln!(text, "  small objects: {}", small(policy));
+    let _ = writeln!(text, "  small objects: {}", small_objects_text(policy));
     for rule in &policy.rules {
         let which = copies::describe_filter(&ObjectFilter {
             prefix: rule.prefix.clone(),
@@ -642,7 +642,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_is_read_as_it_is_written() {
+    fn rules_are_parsed_and_validated() {
         let read =
             rule("prefix=logs/,from=1KiB,below=1MiB,erasure=8+3,block-len=64KiB,drive-class=hdd")
                 .unwrap();
@@ -671,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reencode_is_asked_for_in_either_order() {
+    fn reencode_accepts_bucket_and_action_in_either_order() {
         let args = |first: &str, second: Option<&str>| ReencodeArgs {
             first: first.to_owned(),
             second: second.map(str::to_owned),

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_dates() {
+    fn milliseconds_are_formatted_as_utc_dates() {
         assert_eq!(minute(1_709_208_059_999), "2024-02-29 12:00 UTC");
         assert_eq!(day(1_709_251_199_000), "2024-02-29");
         assert_eq!(day(u64::MAX), "9999-12-31");

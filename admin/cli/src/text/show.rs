@@ -138,7 +138,7 @@ fn confinement(bucket: &BucketView) -> String {
 pub(crate) fn keys(view: &KeysView) -> String {
     // The last three columns are omitted if the store uses no accounts, users or expiry.
     let first = AccountId::FIRST.to_string();
-    let has_owners = view
+    let needs_last_columns = view
         .keys
         .iter()
         .any(|key| key.account != first || key.user.is_some() || key.expires_ms.is_some());
@@ -153,7 +153,7 @@ pub(crate) fn keys(view: &KeysView) -> String {
         "USER",
         "EXPIRES",
     ];
-    let shown = if has_owners { columns.len() } else { 6 };
+    let shown = if needs_last_columns { columns.len() } else { 6 };
     let mut table = headed(&columns[..shown]);
     for key in &view.keys {
         let state = match (key.disabled, key.root) {
@@ -253,7 +253,7 @@ fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-fn plain() -> Table {
+fn borderless_table() -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table
@@ -261,7 +261,7 @@ fn plain() -> Table {
 
 /// Returns a table without borders, with `names` as its header.
 pub fn headed(names: &[&str]) -> Table {
-    let mut table = plain();
+    let mut table = borderless_table();
     table.set_header(names.to_vec());
     table
 }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn parses_human_readable_sizes() {
         for (text, bytes) in [
             ("0", 0),
             ("4096", 4096),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_people_write_them() {
+    fn parses_human_readable_durations() {
         for (text, millis) in [
             ("7", 7000),
             ("0s", 0),

@@ -36,7 +36,7 @@ const TRAFFIC: [FigureColumn; 6] = [
     ("throttled", "THROTTLED", |it| it.throttled),
 ];
 
-const fn is_by_days(report: &UsageReport) -> bool {
+const fn has_daily_periods(report: &UsageReport) -> bool {
     report.period_seconds * 1000 == DAY_MS
 }
 
@@ -49,14 +49,14 @@ fn columns(report: &UsageReport) -> (&'static [NameColumn], Vec<FigureColumn>) {
     };
     let space = SPACE
         .into_iter()
-        .filter(|_| has_space && is_by_days(report));
+        .filter(|_| has_space && has_daily_periods(report));
     (names, space.chain(TRAFFIC).collect())
 }
 
 pub(super) fn report(report: &UsageReport) -> String {
     let starts = || report.periods.iter().map(|it| it.start_ms);
     let (first_ms, last_ms) = (starts().min().unwrap_or(0), starts().max().unwrap_or(0));
-    let span = match is_by_days(report) {
+    let span = match has_daily_periods(report) {
         true => format!("from {} to {} (UTC)", day(first_ms), day(last_ms)),
         false => format!("since {}", minute(first_ms)),
     };
@@ -68,10 +68,10 @@ pub(super) fn report(report: &UsageReport) -> String {
     let headings = upper_case.iter().map(String::as_str);
     let headings = Vec::from_iter(headings.chain(figures.iter().map(|it| it.1)));
     let mut table = headed(&headings);
-    let mut add = |names: Vec<&str>, of: &Figures| {
+    let mut add = |names: Vec<&str>, values: &Figures| {
         let figure = |(name, _, read): &FigureColumn| match name.ends_with("_bytes") {
-            true => number(bytes(read(of))),
-            false => number(read(of).to_string()),
+            true => number(bytes(read(values))),
+            false => number(read(values).to_string()),
         };
         let names = names.into_iter().map(|it| Cell::new(printable(it)));
         table.add_row(Vec::from_iter(names.chain(figures.iter().map(figure))));

@@ -45,7 +45,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
         findings.extend(retained_log(leader, vitals, slot));
     }
     findings.extend(failing_archive(name, vitals));
-    findings.extend(size(vitals));
+    findings.extend(large_database(vitals));
     let about_leader = |it: Finding| it.about(server_subject(name, None));
     findings.into_iter().map(about_leader).collect()
 }
@@ -181,7 +181,7 @@ fn failing_archive(leader: &str, vitals: &Vitals) -> Option<Finding> {
     })
 }
 
-fn size(vitals: &Vitals) -> Option<Finding> {
+fn large_database(vitals: &Vitals) -> Option<Finding> {
     // A part takes about two thirds of the space of an object.
     let load = vitals.objects + vitals.parts / 3 * 2;
     (load >= MAX_OBJECTS / 5 * 4).then(|| {

@@ -45,19 +45,19 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
         .filter(|it| !matches!(it.state, ServerState::Unreachable(_)))
         .collect();
     let offline = probe.servers.len() - online.len();
-    let reporting = |key: &str, state: &str| -> Vec<&str> {
+    let servers_reporting = |key: &str, state: &str| -> Vec<&str> {
         let servers = online.iter().filter(|it| reported(it, key) == Some(state));
         servers.map(|it| it.name.as_str()).collect()
     };
-    let (mut causes, mut steps, mut is_possible) = (Vec::new(), Vec::new(), true);
+    let (mut causes, mut steps, mut can_fail_over) = (Vec::new(), Vec::new(), true);
 
     if let Some((working, members)) = online.iter().filter_map(|it| etcd_members(it)).max() {
-        is_possible = 2 * working > members;
+        can_fail_over = 2 * working > members;
         // Don't report missing etcd members that other findings explain: offline servers and full
         // disks. A full disk's server may also be offline, so take the larger count and not the
         // sum.
         let explained = offline.max(disks::count_full(probe));
-        if !is_possible || working + explained < members {
+        if !can_fail_over || working + explained < members {
             causes.push(format!("etcd has {working} of its {members} members"));
             steps.push(
                 "Start etcd on each database machine: `sudo systemctl start holdfast-etcd`, or start its container. \
@@ -65,9 +65,9 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
             );
         }
     }
-    let cut_off = reporting("api", "down");
+    let cut_off = servers_reporting("api", "down");
     if !cut_off.is_empty() {
-        is_possible &= !reporting("api", "ok").is_empty();
+        can_fail_over &= !servers_reporting("api", "ok").is_empty();
         causes.push(format!(
             "Patroni can't reach the Kubernetes API from {}",
             format_names(&cut_off)
@@ -76,17 +76,17 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
             "Start the Kubernetes API server, or restore the network to it. Keep all database pods running until then.",
         );
     }
-    if !reporting("patroni", "paused").is_empty() {
-        is_possible = false;
+    if !servers_reporting("patroni", "paused").is_empty() {
+        can_fail_over = false;
         causes.push("Patroni is paused".to_owned());
         steps.push(
             "When the maintenance is done, run `sudo holdfast-patronictl resume` on a database machine. In a \
              container, use patronictl.",
         );
     }
-    let down = reporting("patroni", "down");
+    let down = servers_reporting("patroni", "down");
     if !down.is_empty() {
-        is_possible &= online.iter().any(|it| {
+        can_fail_over &= online.iter().any(|it| {
             matches!(it.state, ServerState::Standby { .. }) && !down.contains(&it.name.as_str())
         });
         causes.push(format!(
@@ -98,7 +98,7 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
              Do this while etcd works, on one server at a time.",
         );
     }
-    let unmonitored = reporting("monitor", "down");
+    let unmonitored = servers_reporting("monitor", "down");
     if !unmonitored.is_empty() {
         causes.push(format!(
             "the monitor of etcd and Patroni has stopped on {}",
@@ -109,7 +109,7 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
              container.",
         );
     }
-    let (code, summary, risk) = match is_possible {
+    let (code, summary, risk) = match can_fail_over {
         true => (
             Code::FailoverAtRisk,
             "the database's failover is at risk",

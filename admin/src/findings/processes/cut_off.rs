@@ -14,14 +14,14 @@ use crate::findings::text::format_names;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let rows = facts.online_processes();
-    let of_process = |process: &ProcessStatus| {
+    let finding_for_process = |process: &ProcessStatus| {
         let mut rows = rows.iter();
         let row = rows.find(|it| it.name == process.name && it.admin_address == process.address)?;
         let nodes = unreachable_nodes(facts, row);
         (process.online && !nodes.is_empty()).then(|| finding(facts, process, nodes))
     };
     let processes = facts.process_statuses();
-    processes.iter().filter_map(of_process).collect()
+    processes.iter().filter_map(finding_for_process).collect()
 }
 
 /// Returns whether a node that looks offline is on a machine that is known to be running. That is

@@ -51,8 +51,8 @@ pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
         let in_region: Vec<Reporter<'_>> =
             in_region.map(|(name, it)| (name.as_str(), &it.1)).collect();
         let found = [
-            requests(facts, Code::ReadsFailing, &in_region, region, findings),
-            requests(facts, Code::WritesFailing, &in_region, region, findings),
+            failing_requests_finding(facts, Code::ReadsFailing, &in_region, region, findings),
+            failing_requests_finding(facts, Code::WritesFailing, &in_region, region, findings),
             address(facts, &in_region, region).filter(|_| !facts.is_offline(region)),
         ];
         findings.extend(
@@ -124,14 +124,14 @@ const fn failure(code: Code, report: &ServiceReport) -> Option<&RequestFailure> 
     }
 }
 
-fn requests(
+fn failing_requests_finding(
     facts: &Facts,
     code: Code,
     reporters: &[Reporter<'_>],
     region: &Region,
-    known: &[Finding],
+    other_findings: &[Finding],
 ) -> Option<Finding> {
-    let is_explained = known
+    let is_explained = other_findings
         .iter()
         .any(|it| explains(it, code, Some(region.as_str())));
     let (mut failures, mut is_unexplained, mut affects_clients) = (Vec::new(), false, false);

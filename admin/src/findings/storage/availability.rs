@@ -47,15 +47,16 @@ pub(crate) fn read_risk_without(facts: &Facts, region: &Region) -> String {
 }
 
 fn unreadable(facts: &Facts, found: &UnreadableView) -> Option<Finding> {
-    let (headline, all) = (found.headline()?, facts.regions());
+    let (headline, regions) = (found.headline()?, facts.regions());
     let names = Vec::from_iter(&found.regions);
-    let only = all.iter().find(|it| names == [it.as_str()]);
-    let (reason, listing) = match only.filter(|it| all.len() > 1 && facts.is_offline(it)) {
+    let only_region = regions.iter().find(|it| names == [it.as_str()]);
+    let (reason, listing) = match only_region.filter(|it| regions.len() > 1 && facts.is_offline(it))
+    {
         Some(region) => (
             format!("the data is only in region {region}, which is offline"),
             format!("`holdfast admin region plan {region} --list` lists the objects."),
         ),
-        None if all.len() > 1 => (
+        None if regions.len() > 1 => (
             format!(
                 "too few fragments are reachable in {}",
                 format_names(&names)
@@ -76,7 +77,7 @@ fn unreadable(facts: &Facts, found: &UnreadableView) -> Option<Finding> {
             "Bring offline drives and nodes back. Do not remove or wipe any of them. {listing}"
         ),
     );
-    Some(finding.about(only.map(Subject::region).unwrap_or_default()))
+    Some(finding.about(only_region.map(Subject::region).unwrap_or_default()))
 }
 
 fn reduced_redundancy(region: &Region, blobs: u64) -> Finding {

@@ -109,9 +109,9 @@ fn margin(risk: &Risk) -> Option<String> {
 }
 
 fn census(facts: &Facts, background: &Background) -> Option<Finding> {
-    let mut here = facts.drives.iter().filter(|it| it.region == facts.region);
+    let mut local_drives = facts.drives.iter().filter(|it| it.region == facts.region);
     // The findings about offline drives already say what is at risk.
-    let has_offline_drives = here.any(|drive| !drive.state.readable());
+    let has_offline_drives = local_drives.any(|drive| !drive.state.readable());
     let blocked = background.blocked_fragments;
     let risk = background
         .risk
@@ -194,16 +194,16 @@ fn misplaced(risk: &Risk) -> Option<Finding> {
 fn underprotected(facts: &Facts, background: &Background) -> Option<Finding> {
     let found = facts.records.as_ref().ok()?.underprotected;
     let weakest = background.risk.as_ref().and_then(|it| it.weakest);
-    let may_have_more = weakest.is_some_and(|it| it.1.m() < found.unchecked_below_parity);
+    let has_unchecked_blobs = weakest.is_some_and(|it| it.1.m() < found.unchecked_below_parity);
     let (code, cause) = match found.blobs {
-        0 if !may_have_more => return None,
+        0 if !has_unchecked_blobs => return None,
         0 => (
             Code::RedundancyUnknown,
             "copies that an earlier release made are not checked yet, and may have less redundancy than their policy requires"
                 .to_owned(),
         ),
         blobs => {
-            let is_partial = may_have_more || blobs >= Underprotected::MAX_COUNTED;
+            let is_partial = has_unchecked_blobs || blobs >= Underprotected::MAX_COUNTED;
             let at_least = if is_partial { "at least " } else { "" };
             let blobs = count(blobs, "blob");
             (

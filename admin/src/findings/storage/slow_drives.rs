@@ -23,12 +23,12 @@ struct SlowNode<'f> {
 }
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
-    let own = facts.background.iter().filter(|_| !facts.is_cluster);
-    let own = own.map(|it| (None, &it.slow_drives_ms));
+    let local_delays = facts.background.iter().filter(|_| !facts.is_cluster);
+    let local_delays = local_delays.map(|it| (None, &it.slow_drives_ms));
     let reported = facts.online_processes().into_iter();
     let reported = reported.map(|it| (Some(&*it.admin_address), &it.storage.slow_drives_ms));
     let mut nodes: BTreeMap<&str, SlowNode<'_>> = BTreeMap::new();
-    for (observer, delays_ms) in own.chain(reported) {
+    for (observer, delays_ms) in local_delays.chain(reported) {
         for drive in online_drives(facts) {
             if let Some(&delay_ms) = delays_ms.get(&drive.id) {
                 let node = nodes.entry(&drive.node).or_default();
@@ -62,26 +62,28 @@ fn finding(facts: &Facts, slow: &SlowNode<'_>) -> Option<Finding> {
         false => Default::default(),
     };
     let on_node = online_drives(facts).filter(|it| it.node == *node).count();
-    let is_node = facts.is_cluster && folders.len() > (on_node / 2).max(1);
-    let (code, named, drain) = if is_node {
+    let is_whole_node_slow = facts.is_cluster && folders.len() > (on_node / 2).max(1);
+    let (code, sentence_start, drain) = if is_whole_node_slow {
         folders.clear();
         let drain = format!("`holdfast admin node drain {}`", quoted(node));
         (Code::NodeSlow, format!("node {node} is"), drain)
     } else {
-        let named = match folders.len() {
+        let sentence_start = match folders.len() {
             1 => format!("drive {}{host} is", first.path),
             _ => format!("drives {}{host} are", format_names(&folders)),
         };
         (
             Code::DriveSlow,
-            named,
+            sentence_start,
             format!("`holdfast admin drive drain {}`", first.id),
         )
     };
     let finding = Finding::new(
         Warning,
         code,
-        format!("{named} slow: writes{source} take {delay_ms} ms longer than on other drives"),
+        format!(
+            "{sentence_start} slow: writes{source} take {delay_ms} ms longer than on other drives"
+        ),
         "Writes go to other drives if those protect the object equally well. Otherwise they are delayed.",
         format!(
             "Check the disks and the kernel's log{network}. To move the data off failing hardware, run {drain}."

@@ -132,17 +132,17 @@ impl GatewayFront {
     #[must_use]
     pub fn start_balancer_check(self: Arc<Self>) -> JoinHandle<()> {
         tokio::spawn(async move {
-            let (mut peers, mut peers_due) = (Vec::new(), Instant::now());
+            let (mut peers, mut next_peer_refresh) = (Vec::new(), Instant::now());
             loop {
                 sleep(INTERVAL).await;
                 if !self.balancer.is_in_use() {
                     self.balancer.publish(Stage::Unranked, None);
                     continue;
                 }
-                if Instant::now() >= peers_due
-                    && let Some(read) = self.peers().await
+                if Instant::now() >= next_peer_refresh
+                    && let Some(current_peers) = self.peers().await
                 {
-                    (peers, peers_due) = (read, Instant::now() + PEERS_INTERVAL);
+                    (peers, next_peer_refresh) = (current_peers, Instant::now() + PEERS_INTERVAL);
                 }
                 let rank = self.rank().await;
                 let better = better_peer(&self.facts.https, &peers, rank).await;
@@ -167,7 +167,7 @@ impl GatewayFront {
         // all gateways alike, so it is no reason to move clients between them.
         let (readiness, layout) = self.readiness_and_layout(self.metadata.writable()).await;
         let is_offline = |drive: &Drive| self.drives.is_on_offline_node(drive.id);
-        let reads_all = is_within_parity(&self.drives.drives(), is_offline, layout);
+        let can_read_all = is_within_parity(&self.drives.drives(), is_offline, layout);
         // Readiness tolerates a missing database leader for the duration of a failover, but the
         // rank does not. The rank matters only if a peer ranks higher, and if a peer reaches a
         // leader, no failover is under way.
@@ -176,7 +176,7 @@ impl GatewayFront {
             // With a wrong clock, the gateway refuses the signatures of all clients except those
             // that adjust to its time.
             true if self.facts.requests.has_wrong_clock.load(Ordering::Relaxed) => 1,
-            true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes && has_leader),
+            true => 1 + u8::from(can_read_all) + 2 * u8::from(readiness.writes && has_leader),
             false => 0,
         }
     }
@@ -219,7 +219,7 @@ async fn better_peer<'p>(https: &Https, peers: &'p [String], rank: u8) -> Option
         responses.push(async move { (address, timeout(TIMEOUT, rank_of(https, address)).await) });
     }
     while let Some((address, response)) = responses.next().await {
-        if response.is_ok_and(|theirs| theirs > Some(rank)) {
+        if response.is_ok_and(|peer_rank| peer_rank > Some(rank)) {
             return Some(address.as_str());
         }
     }

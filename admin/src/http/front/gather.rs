@@ -65,34 +65,34 @@ impl GatewayFront {
         (roles, timeout): (&[ProcessRole], Duration),
         add: fn(&mut V, Option<V>),
     ) -> Reply<Response<Body>> {
-        let own = self
+        let local_response = self
             .catalog
             .handle(Request::from_parts(head.clone(), Body::empty()))
             .await;
-        if !own.status().is_success() {
-            return Ok(own);
+        if !local_response.status().is_success() {
+            return Ok(local_response);
         }
-        let own = view_of(own).await;
-        let mut all =
-            own.ok_or_else(|| AdminError::internal("this gateway's response can't be read"))?;
+        let local_response = view_of(local_response).await;
+        let mut combined = local_response
+            .ok_or_else(|| AdminError::internal("this gateway's response can't be read"))?;
         let mut head = head.clone();
         add_forwarded_header(&self.metadata, &self.facts.root_access_key, &mut head).await?;
         let (addresses, skipped) = self.other_listeners(roles).await?;
-        (0..skipped).for_each(|_| add(&mut all, None));
+        (0..skipped).for_each(|_| add(&mut combined, None));
         let views = addresses.iter().map(|address| async {
             let view = view_from(&self.facts.https, address, &head);
             tokio::time::timeout(timeout, view).await.ok()?
         });
         for view in futures::future::join_all(views).await {
-            add(&mut all, view);
+            add(&mut combined, view);
         }
-        Ok(json(StatusCode::OK, &all).map(Body::new))
+        Ok(json(StatusCode::OK, &combined).map(Body::new))
     }
 
     /// Returns the admin listeners of the other processes, and the number of processes that count
     /// as missing without being queried. A process with two roles has two rows but one listener.
     async fn other_listeners(&self, roles: &[ProcessRole]) -> Reply<(Vec<String>, usize)> {
-        let own = [self.id, self.worker.as_ref().map(|it| it.id)];
+        let local_ids = [self.id, self.worker.as_ref().map(|it| it.id)];
         let rows = self.metadata.processes().await?;
         let mut others = without_replaced(&rows);
         // For the traffic view, also query gateways whose heartbeats have stopped, because an
@@ -101,7 +101,7 @@ impl GatewayFront {
         others.retain(|it| {
             roles.contains(&it.process.role)
                 && (it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS || roles == GATEWAYS)
-                && !own.contains(&Some(it.process.id))
+                && !local_ids.contains(&Some(it.process.id))
         });
         // Don't contact a process whose last heartbeat predates this process. After a restore into
         // another cluster, such rows have the addresses of the original cluster.

@@ -42,20 +42,20 @@ impl GatewayFront {
                 && list
                     .workers
                     .iter()
-                    .any(|own| runs_in(own, &it.process.name))
+                    .any(|listed| is_standby_for_holder(listed, &it.process.name))
         });
         let lists = holders
             .iter()
             .map(|it| self.workers_at(it.process.peer_url(), head));
-        for (holder, theirs) in holders.iter().zip(join_all(lists).await) {
-            for worker in theirs.into_iter().flatten() {
+        for (holder, holder_workers) in holders.iter().zip(join_all(lists).await) {
+            for worker in holder_workers.into_iter().flatten() {
                 let is_same = |it: &&mut WorkerView| {
-                    runs_in(it, &holder.process.name)
+                    is_standby_for_holder(it, &holder.process.name)
                         && (&it.name, &it.subject) == (&worker.name, &worker.subject)
                 };
-                if let Some(own) = list.workers.iter_mut().find(is_same) {
-                    *own = WorkerView {
-                        lease: own.lease.take(),
+                if let Some(listed) = list.workers.iter_mut().find(is_same) {
+                    *listed = WorkerView {
+                        lease: listed.lease.take(),
                         ..worker
                     };
                 }
@@ -73,6 +73,6 @@ impl GatewayFront {
     }
 }
 
-fn runs_in(worker: &WorkerView, process: &str) -> bool {
+fn is_standby_for_holder(worker: &WorkerView, process: &str) -> bool {
     worker.state == "standby" && worker.lease.as_ref().is_some_and(|it| it.holder == process)
 }

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_within_its_bounds() {
+    fn page_limit_rejects_values_out_of_range() {
         assert_eq!(page_limit(None, 5, 7), Ok(5));
         assert_eq!(page_limit(Some("7"), 5, 7), Ok(7));
         for bad in ["0", "8", "", "x"] {

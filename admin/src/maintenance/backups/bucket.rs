@@ -107,10 +107,12 @@ impl Backups {
     async fn write_manifest(&self, manifest: Manifest) -> Result<(), String> {
         let file_stores = self.file_stores();
         let size = journal_size::required(&self.metadata).await;
-        let may_lose = size.map_err(|error| error.to_string())?.layout.m();
-        let needed = file_stores.len().min(usize::from(may_lose) + 1);
-        let posted = tokio::task::spawn_blocking(move || manifest.post(&file_stores));
-        let (written, failed) = posted.await.map_err(|error| error.to_string())?;
+        let tolerated_drive_losses = size.map_err(|error| error.to_string())?.layout.m();
+        let needed = file_stores
+            .len()
+            .min(usize::from(tolerated_drive_losses) + 1);
+        let write_task = tokio::task::spawn_blocking(move || manifest.post(&file_stores));
+        let (written, failed) = write_task.await.map_err(|error| error.to_string())?;
         for cause in &failed {
             tracing::warn!("can't write a backup's manifest to a drive: {cause}");
         }
@@ -141,13 +143,13 @@ impl Backups {
         let file_stores = self.file_stores();
         let read = file_stores.clone();
         let manifests = tokio::task::spawn_blocking(move || Manifests::read(&read)).await?;
-        let pinned = self.metadata.backups().await?;
+        let backups = self.metadata.backups().await?;
         let now_ms = self.metadata.trusted_ms();
         for manifest in manifests.found {
-            let is_pinned = pinned
+            let has_unexpired_record = backups
                 .iter()
                 .any(|backup| backup.id == manifest.backup && backup.expires_ms > now_ms);
-            let is_needed = is_pinned || self.is_referenced(&manifest).await?;
+            let is_needed = has_unexpired_record || self.is_referenced(&manifest).await?;
             let file_stores = file_stores.clone();
             tokio::task::spawn_blocking(move || {
                 if is_needed {
@@ -195,7 +197,7 @@ fn chunks(image: ImageStream) -> impl Stream<Item = Result<Bytes, S3Error>> + Se
         match image.done.await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some((Err(S3Error::internal(error)), None)),
-            Err(died) => Some((Err(S3Error::internal(died)), None)),
+            Err(join_error) => Some((Err(S3Error::internal(join_error)), None)),
         }
     })
 }

@@ -67,8 +67,10 @@ impl Backups {
         file.sync_all().await.map_err(failed)?;
         let _guard = RENAME_LOCK.lock().await;
         check(target)?;
-        let named = spawn_blocking(move || new.finish()).await;
-        named.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
+        let renamed = spawn_blocking(move || new.finish()).await;
+        renamed
+            .unwrap_or_else(|it| Err(it.into()))
+            .map_err(failed)?;
         Ok(bytes)
     }
 }

@@ -62,7 +62,7 @@ impl Backups {
         let taken = tokio::spawn(async move { backups.run_backup(target, keep).await });
         taken
             .await
-            .map_err(|died| CommandError::Failed(died.to_string()))?
+            .map_err(|join_error| CommandError::Failed(join_error.to_string()))?
     }
 
     /// Lists all recorded backups.

@@ -68,7 +68,7 @@ impl LiveVerification {
             let result = verifier.run(depth, &watch, &stop).await;
             log_result(&result);
             if result.as_ref().is_ok_and(|report| !report.is_whole()) {
-                let _are_local = ["repair", "census"].map(|name| workers.wake(name));
+                let _woke_local_workers = ["repair", "census"].map(|name| workers.wake(name));
             }
             // Release the verifier before publishing the result, because a caller that waits for
             // the result may then close the store.

@@ -78,8 +78,8 @@ impl KeyStorage {
     ) -> Result<ResharePass<'a>, MasterKeysError> {
         let all = [&store.unrecorded_drives[..], &store.holders[..]].concat();
         let scan = ShareScan::take(self.cluster, &all);
-        let known = |key: &MasterKey| store.use_of(key.id().as_str());
-        let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
+        let usage_of = |key: &MasterKey| store.use_of(key.id().as_str());
+        let is_retired = |key: &MasterKey| usage_of(key).is_some_and(|it| it.retired);
         // Accept a retired key from only two sources. One is the key file, where an operator may
         // have put the key to read an old backup. The other is the newest readable set, to which a
         // pass then added the key. In older sets, a retired key is a leftover.
@@ -91,7 +91,7 @@ impl KeyStorage {
             };
             keys.retain(|it| found.len() == 1 || !is_retired(it));
             if set.intact.len() < set.header.drives.len() {
-                unfinished.extend(keys.extract_if(.., |it| known(it).is_none()));
+                unfinished.extend(keys.extract_if(.., |it| usage_of(it).is_none()));
             }
             found.push(keys);
         }
@@ -292,8 +292,8 @@ impl ResharePass<'_> {
     /// or it is retired and unused. Being retired is not enough, because a key that was given up as
     /// lost may still encrypt objects.
     fn is_erasable(&self, key: &str) -> bool {
-        let known = self.store.use_of(key);
-        self.storage.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
+        let usage = self.store.use_of(key);
+        self.storage.has(key) || usage.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
     }
 
     fn online(&self) -> BTreeSet<DriveId> {

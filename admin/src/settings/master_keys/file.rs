@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_survive_the_file_and_only_we_can_read_it() {
+    fn keys_round_trip_and_the_file_is_owner_only() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("master-keys");
         assert!(read(&file).unwrap().is_empty());
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_key_of_a_file_leaves_no_file() {
+    fn writing_no_keys_removes_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("master-keys");
         for _ in 0..2 {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn erasing_overwrites_the_keys_unless_they_have_another_name() {
+    fn erasing_overwrites_the_keys_unless_a_hard_link_remains() {
         let folder = tempfile::tempdir().unwrap();
         let [file, backup] = ["master-keys", "backup"].map(|it| folder.path().join(it));
         write(&file, &[MasterKey::random(1)]).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_stops_the_start_and_shows_no_key() {
+    fn a_damaged_file_gives_an_error_without_the_secret() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("master-keys");
         let key = MasterKey::random(1);

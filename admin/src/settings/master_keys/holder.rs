@@ -23,9 +23,9 @@ const FOLDER: &str = "keys";
 /// --all` would commit enough shares to rebuild the keys.
 const GIT_IGNORE: &str = ".gitignore";
 /// The file in a drive's folder that contains the drive's id.
-const IDENTITY: &str = "holdfast-drive";
+const DRIVE_ID_FILE: &str = "holdfast-drive";
 /// The name of the key file's copy, which `holdfast server` kept on each drive up to release 0.23.
-const COPY: &str = "master-keys";
+const LEGACY_KEY_FILE: &str = "master-keys";
 /// Maximum size of a share file: enough for 255 drives and 5,000 keys.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -68,7 +68,7 @@ impl ShareDrive {
             Ok(DriveContents {
                 disk: disk_of(&holder.path).ok(),
                 shares: names.iter().filter_map(share).collect(),
-                copy: file::read(&holder.path.join(COPY)).unwrap_or_default(),
+                copy: file::read(&holder.path.join(LEGACY_KEY_FILE)).unwrap_or_default(),
                 names,
                 holder,
             })
@@ -106,7 +106,7 @@ impl ShareDrive {
     }
 
     pub(super) fn erase_copy(&self) -> io::Result<()> {
-        let copy = self.path.join(COPY);
+        let copy = self.path.join(LEGACY_KEY_FILE);
         self.on_volume(move |_| file::erase(&copy))
     }
 
@@ -119,7 +119,7 @@ impl ShareDrive {
         let (disk, line) = (Arc::clone(&self.disk), format!("\ndrive {}\n", self.id));
         look(&self.path, move || {
             let volume = disk.attach()?;
-            if !String::from_utf8_lossy(&read(&*volume, IDENTITY)?).contains(&line) {
+            if !String::from_utf8_lossy(&read(&*volume, DRIVE_ID_FILE)?).contains(&line) {
                 return Err(io::Error::other("the folder holds another drive"));
             }
             job(&*volume)

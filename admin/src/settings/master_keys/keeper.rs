@@ -226,8 +226,8 @@ impl MasterKeys {
     /// Gives up a key that is permanently lost. The data that it encrypts stays unreadable, and no
     /// process waits for the key.
     pub(super) async fn declare_lost(&self, id: &MasterKeyId) -> Result<(), KeyChangeError> {
-        let is_here = self.keyring.keys().iter().any(|key| key.id() == id);
-        let given_up = match is_here {
+        let is_in_keyring = self.keyring.keys().iter().any(|key| key.id() == id);
+        let given_up = match is_in_keyring {
             true => Ok(false),
             false => self.metadata.give_up_master_key(id.as_str()).await,
         };
@@ -236,7 +236,7 @@ impl MasterKeys {
                 tracing::warn!(%id, "a master key was declared lost, with all data encrypted under it");
                 Ok(())
             }
-            Ok(false) if is_here => Err(KeyChangeError::Refused(format!(
+            Ok(false) if is_in_keyring => Err(KeyChangeError::Refused(format!(
                 "{id} is not lost: this process has it. Retire it without --lost"
             ))),
             Ok(false) => Err(KeyChangeError::Refused(format!(
@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_gives_several_keys_or_says_what_is_wrong() {
+    fn the_variable_parses_several_keys_and_errors_hide_its_value() {
         let (a, b) = (MasterKey::random(0), MasterKey::random(0));
         let text = |key: &MasterKey| key.line().split(' ').nth(1).unwrap().to_owned();
         let keys = from_variable(&format!("{}, {}", text(&a), text(&b))).unwrap();

@@ -43,8 +43,8 @@ impl StoredKeys {
         let mut keys = file::read(file)?;
         let newest = scan.sets.first().map(|it| it.header.keys.clone());
         let rebuilt = scan.sets.into_iter().filter_map(|it| it.keys);
-        for more in rebuilt.chain(scan.drives.into_values().map(|it| it.copy)) {
-            merge(&mut keys, more);
+        for found_keys in rebuilt.chain(scan.drives.into_values().map(|it| it.copy)) {
+            merge(&mut keys, found_keys);
         }
         let mut incomplete = newest.unwrap_or_default();
         incomplete.retain(|it| !ids(&keys).contains(it));

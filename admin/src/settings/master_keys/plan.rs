@@ -52,7 +52,7 @@ pub(super) struct SharePlan {
 impl SharePlan {
     /// Computes the plan. `newest` describes the newest shares on the drives, if there are any.
     pub(super) fn new(shape: &StoreShape, newest: Option<&SetHeader>) -> Self {
-        let stored = (shape.stored_parity).unwrap_or(newest.map_or(0, |it| it.may_lose));
+        let stored_m = (shape.stored_parity).unwrap_or(newest.map_or(0, |it| it.may_lose));
         // The K of the stored objects is not known. Guessing K = 1 could lower the threshold to 1
         // and put the complete keys on every drive. So assume K = 2, unless the newest shares
         // already have a threshold of 1.
@@ -60,12 +60,13 @@ impl SharePlan {
         // Treat M = 0 as M = 1. Without parity, a lost drive destroys only the objects that were on
         // it. The keys must survive that loss, so that the other objects stay readable.
         let layouts = (shape.layouts.iter()).map(|it| (it.k().into(), it.m().max(1).into()));
-        let layouts: Vec<(usize, usize)> = layouts.chain([(stored_k, stored)]).collect();
-        let survives = |(k, m): &(usize, usize)| shape.drives.saturating_sub(*k).min(*m);
-        let is_everywhere = |(k, m): &(usize, usize)| *k == 1 && m + 1 + shape.lost >= shape.drives;
+        let layouts: Vec<(usize, usize)> = layouts.chain([(stored_k, stored_m)]).collect();
+        let tolerated_losses = |(k, m): &(usize, usize)| shape.drives.saturating_sub(*k).min(*m);
+        let has_copy_on_every_drive =
+            |(k, m): &(usize, usize)| *k == 1 && m + 1 + shape.lost >= shape.drives;
         Self {
-            may_lose: layouts.iter().map(survives).max().unwrap_or(0),
-            needs_single_drive: layouts.iter().any(is_everywhere),
+            may_lose: layouts.iter().map(tolerated_losses).max().unwrap_or(0),
+            needs_single_drive: layouts.iter().any(has_copy_on_every_drive),
         }
     }
 
@@ -79,8 +80,8 @@ impl SharePlan {
     /// keys must too.
     pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
         let max = holders.saturating_sub(self.may_lose);
-        let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= max);
-        let wanted = (self.may_lose + 1).max(above_a_disk.unwrap_or(0));
+        let above_one_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= max);
+        let wanted = (self.may_lose + 1).max(above_one_disk.unwrap_or(0));
         if self.needs_single_drive {
             1
         } else {
@@ -103,11 +104,11 @@ pub(super) async fn promised_layouts(
     let mut layouts = Vec::new();
     for policy in metadata.policies().await? {
         let schemes = policy.schemes_in(metadata.region());
-        let own = || schemes.iter().map(|it| it.layout);
-        weakest = weakest.filter(|weakest| own().all(|it| it != *weakest));
-        let is_for_small =
-            |it: &Layout| own().any(|other| other.k() > it.k() && other.m() >= it.m());
-        layouts.extend(own().filter(|it| !is_for_small(it)));
+        let policy_layouts = || schemes.iter().map(|it| it.layout);
+        weakest = weakest.filter(|weakest| policy_layouts().all(|it| it != *weakest));
+        let is_for_small_objects =
+            |it: &Layout| policy_layouts().any(|other| other.k() > it.k() && other.m() >= it.m());
+        layouts.extend(policy_layouts().filter(|it| !is_for_small_objects(it)));
     }
     layouts.extend(weakest);
     Ok(layouts)
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thresholds_of_the_manual() {
+    fn thresholds_match_the_documentation() {
         for (layout, drives, threshold) in [
             ("copies:1", 1, 1),
             ("copies:2", 2, 1),
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_survive_what_the_objects_do_and_are_whole_only_if_they_must_be() {
+    fn keys_survive_m_losses_and_one_disk_reveals_them_only_if_unavoidable() {
         let layouts = "copies:2 copies:3 copies:4 2+1 2+2 3+3 4+2 8+3".split(' ');
         for layout in layouts.map(|it| it.parse::<Layout>().unwrap()) {
             let (width, m) = (usize::from(layout.width()), usize::from(layout.m()));
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_outlive_a_disk_with_many_drives() {
+    fn threshold_exceeds_one_disks_shares_only_if_keys_survive_its_loss() {
         let layout = "4+2".parse().unwrap();
         for (drives, threshold) in [(9, 3), (12, 3), (14, 3), (15, 7)] {
             assert_eq!(plan(layout, drives, 0).threshold(drives, 6), threshold);
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn offline_drives_make_a_key_whole_only_once_repair_puts_objects_on_every_other_drive() {
+    fn threshold_drops_to_one_only_when_every_remaining_drive_has_a_full_copy() {
         let (copies, erasure) = ("copies:2".parse().unwrap(), "2+2".parse().unwrap());
         assert_eq!(plan(copies, 3, 0).threshold(2, 1), 2);
         assert_eq!(plan(copies, 3, 1).threshold(2, 1), 1);

@@ -95,34 +95,36 @@ impl Admin {
 
     /// Lowers the reported number of survivable drive losses if the master keys survive fewer than
     /// the data. Also adds a warning if a single disk reveals the keys.
-    pub(crate) fn with_key_promise(&self, mut promise: ProtectionView) -> ProtectionView {
+    pub(crate) fn with_key_promise(&self, mut protection: ProtectionView) -> ProtectionView {
         let online = self.drives.drives().into_iter();
         let online = BTreeSet::from_iter(online.filter(|it| it.state.readable()).map(|it| it.id));
         let coverage = self.master_keys.coverage.lock();
-        let others = [
-            promise.new_objects,
-            promise.stored_objects,
-            promise.metadata,
+        let data_tolerance = [
+            protection.new_objects,
+            protection.stored_objects,
+            protection.metadata,
         ];
-        let others = others.into_iter().flatten().min().unwrap_or(0);
-        if let Some(spares) = coverage
+        let data_tolerance = data_tolerance.into_iter().flatten().min().unwrap_or(0);
+        if let Some(key_tolerance) = coverage
             .spares(&online)
-            .filter(|it| *it < others.cast_signed())
+            .filter(|it| *it < data_tolerance.cast_signed())
         {
-            promise.survives = promise.survives.map(|_| spares.max(0).unsigned_abs());
-            promise.sentences.push(match spares {
+            protection.survives = protection
+                .survives
+                .map(|_| key_tolerance.max(0).unsigned_abs());
+            protection.sentences.push(match key_tolerance {
                 ..0 => "The online drives can't rebuild the master keys.".to_owned(),
                 0 => "Without a key file, the master keys survive no loss of a drive.".to_owned(),
-                _ => format!("Without a key file, the master keys survive the loss of any {spares} of the drives."),
+                _ => format!("Without a key file, the master keys survive the loss of any {key_tolerance} of the drives."),
             });
         }
         if coverage.is_exposed_by_one_disk {
             let sentence = format!(
                 "A single disk reveals the master keys. {MASTER_KEYS_VARIABLE} keeps them off the disks."
             );
-            promise.sentences.push(sentence);
+            protection.sentences.push(sentence);
         }
-        promise
+        protection
     }
 }
 

@@ -9,9 +9,9 @@ const MAX_NAMED: usize = 5;
 pub(crate) fn warnings(report: &SecretsReport) -> Vec<String> {
     let named = report.unreadable.iter().take(MAX_NAMED);
     let mut lines: Vec<String> = named.map(ToString::to_string).collect();
-    let more = report.unreadable.len() - lines.len();
-    if more > 0 {
-        lines.push(format!("{more} more access keys can't be used"));
+    let unnamed_count = report.unreadable.len() - lines.len();
+    if unnamed_count > 0 {
+        lines.push(format!("{unnamed_count} more access keys can't be used"));
     }
     lines.extend(report.plain.map(|(count, reason)| plain(count, reason)));
     lines

@@ -44,9 +44,10 @@ impl ShareScan {
             if header.cluster != cluster || sets.iter().any(|it| it.header == *header) {
                 continue;
             }
-            let of_set = || shares().filter(|it| it.1.set == *header);
-            let numbered = BTreeMap::from_iter(of_set().map(|it| (it.1.number, &it.1.bytes[..])));
-            let intact = of_set().filter(|it| it.1.drive() == Some(it.0));
+            let shares_of_set = || shares().filter(|it| it.1.set == *header);
+            let numbered =
+                BTreeMap::from_iter(shares_of_set().map(|it| (it.1.number, &it.1.bytes[..])));
+            let intact = shares_of_set().filter(|it| it.1.drive() == Some(it.0));
             sets.push(ShareSet {
                 header: header.clone(),
                 intact: intact.map(|it| it.0).collect(),
@@ -132,26 +133,26 @@ impl Coverage {
         let spares = |it: &Source| {
             it.drives.intersection(online).count().cast_signed() - it.threshold.cast_signed()
         };
-        let of_key = |key: &String| {
+        let spares_of_key = |key: &String| {
             let sources = self.sources.iter().filter(|it| it.keys.contains(key));
             sources.map(spares).max().unwrap_or(-1)
         };
-        self.keys.iter().map(of_key).min()
+        self.keys.iter().map(spares_of_key).min()
     }
 }
 
-/// Adds the keys of `more` that `keys` lacks. If either list has all keys, its order is kept.
+/// Adds the keys of `other_keys` that `keys` lacks. If either list has all keys, its order is kept.
 /// Otherwise the keys are sorted by creation time.
-pub(super) fn merge(keys: &mut Vec<MasterKey>, mut more: Vec<MasterKey>) {
+pub(super) fn merge(keys: &mut Vec<MasterKey>, mut other_keys: Vec<MasterKey>) {
     let has = |keys: &[MasterKey], key: &MasterKey| keys.iter().any(|it| it.id() == key.id());
-    if more.iter().all(|it| has(keys, it)) {
+    if other_keys.iter().all(|it| has(keys, it)) {
         return;
     }
-    if keys.iter().all(|it| has(&more, it)) {
-        *keys = more;
+    if keys.iter().all(|it| has(&other_keys, it)) {
+        *keys = other_keys;
         return;
     }
-    more.retain(|it| !has(keys, it));
-    keys.extend(more);
+    other_keys.retain(|it| !has(keys, it));
+    keys.extend(other_keys);
     keys.sort_by_key(|it| Reverse(it.created_ms()));
 }

@@ -57,25 +57,25 @@ impl Prober {
 
     async fn run_gateway_probes(&self) {
         let window = self.health.window;
-        let (mut data_probed, mut is_failing) = (Instant::now(), false);
+        let (mut last_drive_probe, mut is_failing) = (Instant::now(), false);
         loop {
             sleep(self.health.probe_interval()).await;
             let began = Instant::now();
             let (listener, read, write) = tokio::join!(
-                step(
+                run_probe_step(
                     "the S3 listener does not respond",
                     self.request(&self.listener, &self.proxies)
                 ),
-                step("the metadata can't be read", self.metadata.probe_read()),
-                step(
+                run_probe_step("the metadata can't be read", self.metadata.probe_read()),
+                run_probe_step(
                     "the metadata can't be written",
                     self.metadata.probe_write(self.gateway)
                 ),
             );
             let (mut read, mut write) = (listener.clone().and(read), listener.and(write));
             // The drive probe costs syncs on several drives, so it runs rarely while nothing fails.
-            if write.is_ok() && (is_failing || data_probed.elapsed() >= window) {
-                data_probed = Instant::now();
+            if write.is_ok() && (is_failing || last_drive_probe.elapsed() >= window) {
+                last_drive_probe = Instant::now();
                 match timeout(PROBE_TIMEOUT, self.data.run()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(DataFault::Read(cause))) => {
@@ -117,7 +117,7 @@ impl Prober {
     }
 
     async fn probe_address(&self, url: &HttpUrl) -> Result<(), Fault> {
-        step(
+        run_probe_step(
             "no gateway responds",
             self.request(url, &Proxies::default()),
         )
@@ -139,7 +139,7 @@ impl Prober {
     }
 }
 
-async fn step<E: std::fmt::Display>(
+async fn run_probe_step<E: std::fmt::Display>(
     error: &str,
     work: impl Future<Output = Result<(), E>>,
 ) -> Result<(), Fault> {

@@ -59,7 +59,7 @@ impl Search {
         };
         let task = tokio::spawn(async move {
             tokio::select! {
-                () = repeat(&metadata, &drives, &sender) => {}
+                () = repeat_passes(&metadata, &drives, &sender) => {}
                 () = drives_changed => {}
             }
         });
@@ -82,10 +82,10 @@ impl Search {
     }
 }
 
-async fn repeat(metadata: &Metadata, drives: &[Drive], progress: &watch::Sender<Progress>) {
+async fn repeat_passes(metadata: &Metadata, drives: &[Drive], progress: &watch::Sender<Progress>) {
     loop {
         let began = Instant::now();
-        match pass(metadata, drives, progress).await {
+        match run_pass(metadata, drives, progress).await {
             Ok(result) => {
                 progress.send_replace(result);
                 sleep(began.elapsed() * PAUSE_FACTOR).await;
@@ -96,12 +96,12 @@ async fn repeat(metadata: &Metadata, drives: &[Drive], progress: &watch::Sender<
     }
 }
 
-async fn pass(
+async fn run_pass(
     metadata: &Metadata,
     drives: &[Drive],
     progress: &watch::Sender<Progress>,
 ) -> Result<Progress, MetadataError> {
-    let (state, walks) = Availability::of_sets(metadata, drives).await?;
+    let (state, walks) = Availability::scan_sets(metadata, drives).await?;
     let mut blobs = BTreeSet::new();
     for mut members in walks {
         while !members.is_empty() && blobs.len() <= MAX_BLOBS {

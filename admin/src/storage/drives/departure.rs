@@ -148,7 +148,7 @@ mod tests {
     use crate::storage::placement::tests::{drives_of, policy_on};
 
     #[test]
-    fn only_the_pool_of_a_drive_can_hold_up_its_departure() {
+    fn only_a_shortfall_in_its_own_pool_blocks_the_removal_of_a_drive() {
         let before = drives_of(&["hdd", "hdd", "hdd", "nvme", "nvme"]);
         let leaves = |class: &str, remaining: &[Drive]| {
             let departure = Departure {

@@ -58,8 +58,8 @@ impl LocalDrives {
             return;
         };
         let scrub = DriveScrub::new(scrub, &self.metadata, &self.clock);
-        let end = self.workers.start(scrub);
-        self.scrubs.lock().insert(drive, end);
+        let cancel_token = self.workers.start(scrub);
+        self.scrubs.lock().insert(drive, cancel_token);
     }
 }
 

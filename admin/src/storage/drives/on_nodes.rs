@@ -89,8 +89,8 @@ impl DriveHost for NodeDrives {
         // Refuse the folder of a known drive. Its disk may merely be unmounted, and a new drive at
         // the mount point would be on the wrong disk.
         let mut others = existing.others.iter();
-        let is_here = |other: &&Drive| other.node == *node && other.path == path;
-        if let Some(other) = others.find(is_here) {
+        let has_same_folder = |other: &&Drive| other.node == *node && other.path == path;
+        if let Some(other) = others.find(has_same_folder) {
             let state = if other.state.readable() {
                 "is in use".to_owned()
             } else {
@@ -142,11 +142,11 @@ impl DriveHost for NodeDrives {
             )));
         }
         // Naming the folder of a recorded drive confirms that its disk was moved to this node.
-        let shown = std::slice::from_ref(&drive);
+        let reported = std::slice::from_ref(&drive);
         moved_drives(
             &self.metadata,
             &self.store,
-            shown,
+            reported,
             MoveConfirmation::Confirmed,
         )
         .await?;

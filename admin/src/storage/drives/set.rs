@@ -93,10 +93,10 @@ impl DriveSet {
             return Err(CommandError::Conflict(format!("drive {id} was removed")));
         };
         if drive.class != class {
-            let held = self.metadata.placed_on(id).await.map_err(failed)?.fragments;
-            if held > 0 {
+            let fragment_count = self.metadata.placed_on(id).await.map_err(failed)?.fragments;
+            if fragment_count > 0 {
                 return Err(CommandError::Conflict(format!(
-                    "drive {id} holds {held} fragments of objects in class {}: empty it with \
+                    "drive {id} holds {fragment_count} fragments of objects in class {}: empty it with \
                      `holdfast admin drive drain {id}`, change its class, then cancel the drain",
                     drive.class
                 )));
@@ -230,8 +230,8 @@ impl DriveSet {
             return Ok(None);
         };
         let placed = self.metadata.placed_on(found.id).await.map_err(failed)?;
-        let is_in_its_place = (&found.path, &found.node) == (&old.path, &old.node);
-        Ok((is_in_its_place || placed.fragments == 0).then_some(found))
+        let has_old_folder = (&found.path, &found.node) == (&old.path, &old.node);
+        Ok((has_old_folder || placed.fragments == 0).then_some(found))
     }
 
     /// Removes a drive permanently, unless an object would be lost with it.
@@ -425,10 +425,10 @@ impl DriveSet {
         if let Err(error) = self.host.open(drive).await {
             // Nothing was placed on the drive, so mark it removed. The next attempt formats the
             // folder as a new drive.
-            let all = [DriveDuty::InUse];
+            let from = [DriveDuty::InUse];
             let undone = self
                 .metadata
-                .set_drive_duty(drive.id, &all, DriveDuty::Removed);
+                .set_drive_duty(drive.id, &from, DriveDuty::Removed);
             undone.await.map_err(failed)?;
             return Err(error);
         }

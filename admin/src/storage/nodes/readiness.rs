@@ -91,8 +91,12 @@ impl NodeReadiness {
         node: &NodeView,
         drives: &[Drive],
     ) -> Result<Vec<String>, WorkError> {
-        let own = drives.iter().filter(|it| it.node == node.node);
-        let missing = Vec::from_iter(own.clone().filter(|it| it.state == DriveState::Missing));
+        let node_drives = drives.iter().filter(|it| it.node == node.node);
+        let missing = Vec::from_iter(
+            node_drives
+                .clone()
+                .filter(|it| it.state == DriveState::Missing),
+        );
         if missing.is_empty() {
             return Ok(Vec::new());
         }
@@ -112,8 +116,8 @@ impl NodeReadiness {
                 ));
                 continue;
             }
-            let is_in_its_place = |it: &&Drive| it.path == old.path && it.state.readable();
-            let successor = own.clone().find(is_in_its_place);
+            let has_old_folder = |it: &&Drive| it.path == old.path && it.state.readable();
+            let successor = node_drives.clone().find(has_old_folder);
             if successor.is_none() && !new_folders(node, &records).contains(&old.path) {
                 continue;
             }

@@ -68,7 +68,9 @@ impl NodeSet {
         let (drives, mut survey) = (store.drives(), DriveSurvey::default());
         let processes = self.metadata.processes().await?;
         for view in &views {
-            let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
+            let mut gateways = processes
+                .iter()
+                .filter(|it| self.is_live_gateway_in_region(it));
             if let Some(gateway) = gateways.find(|it| !reaches(it, view)) {
                 let name = gateway.process.name.clone();
                 survey.unreached_by_gateway.insert(view.node.clone(), name);
@@ -82,7 +84,9 @@ impl NodeSet {
             .offline
             .extend(ids.filter(|it| store.is_on_offline_node(*it)));
         for drive in drives.iter().filter(|it| survey.offline.contains(&it.id)) {
-            let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
+            let mut gateways = processes
+                .iter()
+                .filter(|it| self.is_live_gateway_in_region(it));
             if gateways.any(|it| it.process.reaches.contains(&drive.node)) {
                 survey.unreached_by_worker.insert(drive.node.clone());
             }
@@ -96,10 +100,14 @@ impl NodeSet {
         Ok((survey, views))
     }
 
-    fn is_own_gateway(&self, seen: &ProcessHeartbeat) -> bool {
-        let region = seen.process.region.as_ref().unwrap_or(&self.first_region);
-        seen.process.role == ProcessRole::Gateway
-            && seen.seen_ms_ago < GATEWAY_TIMEOUT_MS
+    fn is_live_gateway_in_region(&self, heartbeat: &ProcessHeartbeat) -> bool {
+        let region = heartbeat
+            .process
+            .region
+            .as_ref()
+            .unwrap_or(&self.first_region);
+        heartbeat.process.role == ProcessRole::Gateway
+            && heartbeat.seen_ms_ago < GATEWAY_TIMEOUT_MS
             && *region == self.region
     }
 }
@@ -144,12 +152,12 @@ impl DriveSurvey {
         let is_dead = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
         let dead = Vec::from_iter(self.leaving.iter().copied().filter(is_dead));
         if !dead.is_empty() {
-            let add_new = |set: &PlacementSet| {
+            let add_if_uncounted = |set: &PlacementSet| {
                 if set.damaged == 0 {
                     add(set);
                 }
             };
-            for_each_set(metadata, SetFilter::OnDrives(dead), add_new).await?;
+            for_each_set(metadata, SetFilter::OnDrives(dead), add_if_uncounted).await?;
         }
         Ok(blobs)
     }
@@ -189,14 +197,14 @@ impl DriveSurvey {
 
     /// Returns the reasons why an online node is not intact.
     pub(super) fn problems(&self, node: &NodeView, unrepaired: u64) -> Vec<String> {
-        let own = Vec::from_iter(self.drives.values().filter(|it| it.node == node.node));
+        let node_drives = Vec::from_iter(self.drives.values().filter(|it| it.node == node.node));
         let mut problems = Vec::new();
-        if own.is_empty() && !node.new_folders.is_empty() {
+        if node_drives.is_empty() && !node.new_folders.is_empty() {
             problems.push("its folders were not added as drives yet".to_owned());
         }
         for Drive {
             id, path, state, ..
-        } in own
+        } in node_drives
         {
             if self.rolled_back.contains(id) {
                 problems.push(format!(
@@ -227,16 +235,20 @@ impl DriveSurvey {
             let unknown = |node| format!("a gateway reaches node {node}, but this worker does not");
             return Ok(self.unreached_by_worker.iter().map(unknown).collect());
         }
-        let own = self
+        let stopping_drives = self
             .drives
             .values()
             .filter(|it| stopping.contains(&*it.node));
-        let own = Vec::from_iter(own.filter(|it| it.state.readable()).map(|it| it.id));
-        if own.is_empty() {
+        let stopping_drives = Vec::from_iter(
+            stopping_drives
+                .filter(|it| it.state.readable())
+                .map(|it| it.id),
+        );
+        if stopping_drives.is_empty() {
             return Ok(Vec::new());
         }
         let mut endangered = 0;
-        for_each_set(metadata, SetFilter::OnDrives(own), |set| {
+        for_each_set(metadata, SetFilter::OnDrives(stopping_drives), |set| {
             endangered += set.blobs * u64::from(self.depends_on(set, stopping));
         })
         .await?;
@@ -284,9 +296,9 @@ impl DriveSurvey {
         };
         let others =
             drives_where(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
-        let at_best = Vec::from_iter(others.iter().map(as_if_healthy));
+        let others_if_healthy = Vec::from_iter(others.iter().map(as_if_healthy));
         if !can_write(policy, region, &drives_where(&|_| true))
-            || !can_write(policy, region, &at_best)
+            || !can_write(policy, region, &others_if_healthy)
         {
             return None;
         }

@@ -13,7 +13,7 @@ use holdfast_admin_api::storage::nodes::{
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord};
-use holdfast_remote::{Member, NodeAddress, NodeView as SeenNode, RemoteStore};
+use holdfast_remote::{Member, NodeAddress, NodeView as NodeReport, RemoteStore};
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
 use holdfast_workers::read_members;
 
@@ -65,33 +65,33 @@ impl NodeSet {
         let conflicts = self.store.conflicts();
         let draining = self.maintenance_control.draining().await;
         let is_empty = |drive: &&Drive| draining.get(&drive.id).is_some_and(|it| it.drained);
-        let mut seen: BTreeMap<String, _> = self
+        let mut reported: BTreeMap<String, _> = self
             .store
             .nodes()
             .into_iter()
             .map(|(member, view)| (member.name, view))
             .collect();
         let view = |node: StorageNode| {
-            let own: Vec<Drive> = drives
+            let node_drives: Vec<Drive> = drives
                 .iter()
                 .filter(|drive| drive.node == node.name)
                 .cloned()
                 .collect();
-            let seen = seen
+            let reported = reported
                 .remove(&node.name)
                 .unwrap_or_else(|| Err("it has not been contacted yet".to_owned()));
-            let mut view = node_view(node.name, node.zone, &own);
+            let mut view = node_view(node.name, node.zone, &node_drives);
             view.address = Some(node.address);
-            view.drives_empty = own.iter().filter(is_empty).count() as u64;
-            match seen {
-                Ok(seen) => {
+            view.drives_empty = node_drives.iter().filter(is_empty).count() as u64;
+            match reported {
+                Ok(reported) => {
                     view.online = true;
-                    view.region = Some(seen.region.to_string());
-                    view.new_folders = new_folders(&seen, &records);
-                    view.version = Some(seen.version);
+                    view.region = Some(reported.region.to_string());
+                    view.new_folders = new_folders(&reported, &records);
+                    view.version = Some(reported.version);
                     let copies = conflicts.iter().filter(|it| it.shown.node == view.name);
-                    let foreign = seen.unopened.iter().map(|it| {
-                        let kind = match seen.cluster == Some(it.cluster) {
+                    let foreign = reported.unopened.iter().map(|it| {
+                        let kind = match reported.cluster == Some(it.cluster) {
                             true => format!("second copy of drive {}", it.drive),
                             false => format!("drive of cluster {}", it.cluster),
                         };
@@ -245,21 +245,21 @@ impl NodeSet {
             return Err(CommandError::NotFound(format!("there is no node {name}")));
         }
         let records = self.metadata.drive_records().await.map_err(failed)?;
-        let own = records.into_iter().filter(|record| {
-            let is_here = record
+        let node_drives = records.into_iter().filter(|record| {
+            let is_on_node = record
                 .drive
                 .as_ref()
                 .is_some_and(|drive| drive.node == name);
-            is_here && record.duty != DriveDuty::Removed
+            is_on_node && record.duty != DriveDuty::Removed
         });
-        Ok(own.map(|record| record.id).collect())
+        Ok(node_drives.map(|record| record.id).collect())
     }
 }
 
 /// Returns the folders of a node that could become drives. That includes a folder that was
 /// formatted but never recorded, because the process died in between. Such a folder is reused as it
 /// is.
-pub(super) fn new_folders(node: &SeenNode, records: &[DriveRecord]) -> Vec<String> {
+pub(super) fn new_folders(node: &NodeReport, records: &[DriveRecord]) -> Vec<String> {
     let is_recorded = |drive: &&Drive| records.iter().any(|record| record.id == drive.id);
     let formatted = node.drives.iter().filter(|it| !is_recorded(it));
     let mut folders: Vec<String> = formatted.map(|drive| drive.path.clone()).collect();

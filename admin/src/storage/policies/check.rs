@@ -77,12 +77,12 @@ pub(super) async fn metadata_losses(admin: &Admin) -> Reply<Vec<MetadataLossView
 }
 
 fn inputs(query: &api::CheckStoragePolicy) -> Result<CheckInputs, AdminError> {
-    let number = |name: &str, text: &Option<String>, least: f64, most: f64| match text {
+    let number = |name: &str, text: &Option<String>, min: f64, max: f64| match text {
         None => Ok(None),
         Some(text) => match text.parse::<f64>() {
-            Ok(number) if (least..=most).contains(&number) => Ok(Some(number)),
+            Ok(number) if (min..=max).contains(&number) => Ok(Some(number)),
             _ => Err(AdminError::invalid(format!(
-                "{name} is a number from {least} to {most}"
+                "{name} is a number from {min} to {max}"
             ))),
         },
     };
@@ -105,7 +105,7 @@ impl Admin {
     async fn check_policy(
         &self,
         policy: &Policy,
-        given: &CheckInputs,
+        overrides: &CheckInputs,
         metadata: Vec<MetadataLossView>,
     ) -> PolicyCheckView {
         let mut drives = self.reload_drives().await;
@@ -114,7 +114,7 @@ impl Admin {
         let assumed = |scheme: &Scheme| {
             let pool = drives.iter().filter(|drive| scheme.pool.admits(drive));
             let pool = Vec::from_iter(pool.cloned());
-            Assumptions::new(&pool, scheme.layout, given, measured)
+            Assumptions::new(&pool, scheme.layout, overrides, measured)
         };
         let check = |scheme: &Scheme| {
             let what_if = WhatIf::new(&drives, scheme);
@@ -167,15 +167,20 @@ struct ZoneAssumptions {
 }
 
 impl Assumptions {
-    fn new(drives: &[Drive], layout: Layout, given: &CheckInputs, measured: u64) -> Self {
+    fn new(
+        drives: &[Drive],
+        layout: Layout,
+        overrides: &CheckInputs,
+        measured_bytes_per_second: u64,
+    ) -> Self {
         let largest = drives.iter().map(|drive| drive.capacity_bytes).max();
         let drive_bytes = largest.unwrap_or(0) as f64;
         let online = Vec::from_iter(drives.iter().filter(|it| it.state == DriveState::Online));
-        let repair = match (given.repair_hours, measured) {
+        let repair = match (overrides.repair_hours, measured_bytes_per_second) {
             (Some(hours), _) => RepairTime::Given { hours },
             (None, 1..) => RepairTime::Measured {
-                hours: DETECT_HOURS + drive_bytes / measured as f64 / 3600.0,
-                bytes_per_second: measured as f64,
+                hours: DETECT_HOURS + drive_bytes / measured_bytes_per_second as f64 / 3600.0,
+                bytes_per_second: measured_bytes_per_second as f64,
                 drive_bytes,
             },
             (None, 0) => RepairTime::Estimated(RepairInputs {
@@ -191,14 +196,14 @@ impl Assumptions {
         zones.sort_unstable();
         zones.dedup();
         Self {
-            afr: given.afr.unwrap_or(AFR),
-            rot_per_year: given.rot_per_year.unwrap_or(ROT_PER_YEAR),
-            scrub_days: given.scrub_days.unwrap_or(SCRUB_DAYS),
+            afr: overrides.afr.unwrap_or(AFR),
+            rot_per_year: overrides.rot_per_year.unwrap_or(ROT_PER_YEAR),
+            scrub_days: overrides.scrub_days.unwrap_or(SCRUB_DAYS),
             repair,
             zones: (zones.len() > 1).then(|| ZoneAssumptions {
                 count: u32::try_from(zones.len()).unwrap_or(u32::MAX),
-                loss_years: given.zone_loss_years.unwrap_or(ZONE_LOSS_YEARS),
-                rebuild_days: given.zone_rebuild_days.unwrap_or(ZONE_REBUILD_DAYS),
+                loss_years: overrides.zone_loss_years.unwrap_or(ZONE_LOSS_YEARS),
+                rebuild_days: overrides.zone_rebuild_days.unwrap_or(ZONE_REBUILD_DAYS),
             }),
         }
     }
@@ -254,11 +259,15 @@ impl Assumptions {
     }
 }
 
-fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumptions) -> LayoutCheckView {
+fn check_layout(
+    what_if: &WhatIf<'_>,
+    used_for: String,
+    assumptions: &Assumptions,
+) -> LayoutCheckView {
     let layout = what_if.layout;
-    let inputs = assumed.of(layout);
+    let inputs = assumptions.of(layout);
     let losses = inputs.losses_per_year();
-    let with_zones = assumed.zones.map(|zones| {
+    let with_zones = assumptions.zones.map(|zones| {
         let per_year = 1.0 / zones.loss_years;
         let rebuild = zones.rebuild_days / DAYS_PER_YEAR;
         losses + inputs.zone_losses_per_year(zones.count, per_year, rebuild)
@@ -273,7 +282,7 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumptions) -
         write_quorum: layout.k() + what_if.spares_at_acknowledgement(),
         width: layout.width(),
         failures,
-        repair_hours: assumed.repair_hours(layout),
+        repair_hours: assumptions.repair_hours(layout),
         losses_per_year: losses,
         nines: nines(losses),
         nines_by_chain: nines(inputs.losses_per_year_by_chain()),
@@ -359,13 +368,13 @@ fn failure_lines(outcomes: &[Outcome]) -> Vec<FailureView> {
                 .push(outcome);
         }
         let is_mixed = effects.len() > 1;
-        for ((loses, writes), alike) in effects {
+        for ((loses, writes), same_effect) in effects {
             let what = if is_mixed {
-                describe_some_cases(&kind, &alike)
+                describe_some_cases(&kind, &same_effect)
             } else {
                 describe_any_case(&kind).to_owned()
             };
-            let fragments = alike.iter().map(|outcome| outcome.fragments).max();
+            let fragments = same_effect.iter().map(|outcome| outcome.fragments).max();
             let fragments = fragments.unwrap_or(0);
             lines.push(FailureView {
                 words: describe_failure(&what, fragments, loses, writes),
@@ -398,14 +407,14 @@ fn describe_any_case(kind: &[FailureDomain]) -> &'static str {
 /// Maximum number of names in a line. The rest are counted as "others".
 const MAX_NAMED: usize = 3;
 
-fn describe_some_cases(kind: &[FailureDomain], alike: &[&Outcome]) -> String {
+fn describe_some_cases(kind: &[FailureDomain], same_effect: &[&Outcome]) -> String {
     let name = |outcome: &&Outcome| {
         let names: Vec<_> = outcome.failed.iter().map(Unit::to_string).collect();
         names.join(" with ")
     };
-    let mut names: Vec<_> = alike.iter().take(MAX_NAMED).map(name).collect();
-    if alike.len() > MAX_NAMED {
-        names.push(format!("{} others", alike.len() - MAX_NAMED));
+    let mut names: Vec<_> = same_effect.iter().take(MAX_NAMED).map(name).collect();
+    if same_effect.len() > MAX_NAMED {
+        names.push(format!("{} others", same_effect.len() - MAX_NAMED));
     }
     format!("some of {} ({})", describe_any_case(kind), names.join(", "))
 }

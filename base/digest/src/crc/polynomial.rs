@@ -64,7 +64,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn combining_gives_the_reference(first: u64, second: u64, len in 1..=5_u64 << 30) {
+        fn combine_matches_the_reference(first: u64, second: u64, len in 1..=5_u64 << 30) {
             for (polynomial, algorithm, unused_bits) in [
                 (Polynomial::CRC32, CrcAlgorithm::Crc32IsoHdlc, 32),
                 (Polynomial::CRC32C, CrcAlgorithm::Crc32Iscsi, 32),

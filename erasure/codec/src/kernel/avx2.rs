@@ -33,14 +33,15 @@ unsafe impl Simd for Avx2 {
         factor: &Self::Factor,
         input: Self::Vectors,
     ) -> Self::Vectors {
-        let [of_low, of_high] = [broadcast(&factor[0]), broadcast(&factor[1])];
-        let half = _mm256_set1_epi8(0x0F);
+        let [low_nibble_products, high_nibble_products] =
+            [broadcast(&factor[0]), broadcast(&factor[1])];
+        let nibble_mask = _mm256_set1_epi8(0x0F);
         for lane in 0..2 {
-            let low = _mm256_and_si256(input[lane], half);
-            let high = _mm256_and_si256(_mm256_srli_epi16::<4>(input[lane]), half);
+            let low = _mm256_and_si256(input[lane], nibble_mask);
+            let high = _mm256_and_si256(_mm256_srli_epi16::<4>(input[lane]), nibble_mask);
             let product = _mm256_xor_si256(
-                _mm256_shuffle_epi8(of_low, low),
-                _mm256_shuffle_epi8(of_high, high),
+                _mm256_shuffle_epi8(low_nibble_products, low),
+                _mm256_shuffle_epi8(high_nibble_products, high),
             );
             sum[lane] = _mm256_xor_si256(sum[lane], product);
         }

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_matrices_multiply_every_two_bytes() {
+    fn the_matrices_give_the_product_of_every_pair_of_bytes() {
         assert_eq!(matrix(1), 0x0102_0408_1020_4080);
         assert_eq!(matrix(2).cast_unsigned(), 0x8001_8284_8810_2040);
         for coefficient in 0..=255 {

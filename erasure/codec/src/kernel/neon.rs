@@ -33,11 +33,11 @@ unsafe impl Simd for Neon {
         input: Self::Vectors,
     ) -> Self::Vectors {
         // SAFETY: each table is 16 bytes, and the load takes any alignment.
-        let [of_low, of_high] =
+        let [low_nibble_products, high_nibble_products] =
             unsafe { [vld1q_u8(factor[0].as_ptr()), vld1q_u8(factor[1].as_ptr())] };
         for lane in 0..4 {
-            let low = vqtbl1q_u8(of_low, vandq_u8(input[lane], vdupq_n_u8(0x0F)));
-            let high = vqtbl1q_u8(of_high, vshrq_n_u8::<4>(input[lane]));
+            let low = vqtbl1q_u8(low_nibble_products, vandq_u8(input[lane], vdupq_n_u8(0x0F)));
+            let high = vqtbl1q_u8(high_nibble_products, vshrq_n_u8::<4>(input[lane]));
             sum[lane] = veorq_u8(sum[lane], veorq_u8(low, high));
         }
         sum

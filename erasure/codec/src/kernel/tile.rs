@@ -40,23 +40,24 @@ impl Tile {
 
 /// Returns the tiles for `k` inputs and `m` outputs of `len` bytes, in processing order.
 pub(super) fn tiles(k: usize, m: usize, len: usize) -> impl Iterator<Item = Tile> {
-    let whole = len - len % CHUNK_BYTES;
-    let at_a_time = k.div_ceil(k.div_ceil(MAX_INPUTS));
-    let body = pieces(whole, TILE_BYTES).flat_map(move |bytes| tile_row(k, at_a_time, m, bytes));
+    let whole_chunks_len = len - len % CHUNK_BYTES;
+    let inputs_per_tile = k.div_ceil(k.div_ceil(MAX_INPUTS));
+    let body = pieces(whole_chunks_len, TILE_BYTES)
+        .flat_map(move |bytes| tile_row(k, inputs_per_tile, m, bytes));
     // The last chunk overlaps the previous one, so its outputs must be written once, not added to.
-    let rest = (whole < len).then(|| tile_row(k, k, m, len - CHUNK_BYTES..len));
+    let rest = (whole_chunks_len < len).then(|| tile_row(k, k, m, len - CHUNK_BYTES..len));
     body.chain(rest.into_iter().flatten())
 }
 
 fn tile_row(
     k: usize,
-    at_a_time: usize,
+    inputs_per_tile: usize,
     m: usize,
     bytes: Range<usize>,
 ) -> impl Iterator<Item = Tile> {
     pieces(m, MAX_OUTPUTS).flat_map(move |outputs| {
         let bytes = bytes.clone();
-        pieces(k, at_a_time).map(move |inputs| Tile {
+        pieces(k, inputs_per_tile).map(move |inputs| Tile {
             inputs,
             outputs: outputs.clone(),
             bytes: bytes.clone(),

@@ -218,7 +218,7 @@ mod tests {
 
     /// A router with fair queueing delays no status request.
     #[tokio::test(start_paused = true)]
-    async fn the_rate_falls_without_a_cut() {
+    async fn the_rate_falls_even_if_the_horizon_is_never_cut() {
         let mut window = Window::new(Duration::from_millis(100));
         busy_second(&mut window, 0).await;
         for _ in 0..60 {

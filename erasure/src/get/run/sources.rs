@@ -41,36 +41,44 @@ mod tests {
     }
 
     #[test]
-    fn no_other_blocks_need_less_traffic_between_zones() {
+    fn the_chosen_blocks_minimize_traffic_between_zones() {
         for (wanted, healthy, near) in (1..1 << 4)
             .flat_map(|wanted| (0..1 << 6).map(move |healthy| (wanted, healthy)))
             .flat_map(|(wanted, healthy)| (0..1 << 6).map(move |near| (wanted, healthy, near)))
         {
             let (wanted, healthy, near) = (set(wanted), set(healthy), set(near));
-            let asked = sources(wanted, healthy, near, 4);
+            let requested = sources(wanted, healthy, near, 4);
             assert!(
-                asked.difference(healthy).is_empty(),
+                requested.difference(healthy).is_empty(),
                 "nobody in trouble is asked"
             );
-            let gives_all =
+            let is_sufficient =
                 |blocks: FragmentSet| blocks.len() >= 4 || wanted.difference(blocks).is_empty();
             let others = (0..1 << 6).map(set);
-            let others = others.filter(|it| it.difference(healthy).is_empty() && gives_all(*it));
-            let Some(least) = others.map(|it| far(it, near)).min() else {
+            let others =
+                others.filter(|it| it.difference(healthy).is_empty() && is_sufficient(*it));
+            let Some(min_far_blocks) = others.map(|it| far(it, near)).min() else {
                 continue;
             };
-            if gives_all(asked) {
-                assert_eq!(far(asked, near), least, "{wanted:?} {healthy:?} {near:?}");
+            if is_sufficient(requested) {
+                assert_eq!(
+                    far(requested, near),
+                    min_far_blocks,
+                    "{wanted:?} {healthy:?} {near:?}"
+                );
             } else {
                 // A wanted block is on an unhealthy drive. The blocks needed to rebuild it are
                 // requested later.
-                assert!(far(asked, near) <= least, "{wanted:?} {healthy:?} {near:?}");
+                assert!(
+                    far(requested, near) <= min_far_blocks,
+                    "{wanted:?} {healthy:?} {near:?}"
+                );
             }
         }
     }
 
     #[test]
-    fn what_is_wanted_and_near_is_not_decoded() {
+    fn wanted_near_blocks_are_read_directly() {
         let all = set(0b11_1111);
         assert_eq!(sources(set(0b1111), all, set(0), 4), set(0b1111));
         assert_eq!(sources(set(0b1111), all, set(0b11_0000), 4), set(0b11_0011));

@@ -68,16 +68,16 @@ impl<'a> Occupancy<'a> {
                 zones.push(ZoneLoad::of(tree, zone, &nodes));
             }
         }
-        let least = if zones.len() < tree.zones.len() {
+        let min_load = if zones.len() < tree.zones.len() {
             Some(0)
         } else {
-            let open = zones.iter().filter(|load| load.min.is_some());
-            open.map(|load| load.fragments).min()
+            let with_unused_drive = zones.iter().filter(|load| load.min.is_some());
+            with_unused_drive.map(|load| load.fragments).min()
         };
         Self {
             tree,
             max: zones.iter().map(|load| load.fragments).max().unwrap_or(0),
-            min: least,
+            min: min_load,
             zones,
             nodes,
         }
@@ -86,8 +86,9 @@ impl<'a> Occupancy<'a> {
     /// Returns whether a zone has at least two fragments more than another zone with an unused
     /// drive, or the same is true of two nodes in a zone.
     pub(super) fn is_uneven(&self) -> bool {
-        let differ =
-            |most: usize, least: Option<usize>| least.is_some_and(|least| most > least + 1);
+        let differ = |max_load: usize, min_load: Option<usize>| {
+            min_load.is_some_and(|min_load| max_load > min_load + 1)
+        };
         let mut zones = self.zones.iter();
         differ(self.max, self.min) || zones.any(|zone| differ(zone.max, zone.min))
     }
@@ -125,20 +126,25 @@ impl<'a> Occupancy<'a> {
 
     /// Returns whether a zone can give one fragment to another zone.
     fn can_give(&self, zone: &ZoneLoad) -> bool {
-        let takes = |least| {
+        let other_zone_can_take = |min_node_load| {
             self.min
-                .is_some_and(|zones| zones < zone.fragments && least < zone.max)
+                .is_some_and(|zones| zones < zone.fragments && min_node_load < zone.max)
         };
-        zone.fragments == self.max && self.min_node_load_in_emptiest_zones().is_some_and(takes)
+        zone.fragments == self.max
+            && self
+                .min_node_load_in_emptiest_zones()
+                .is_some_and(other_zone_can_take)
     }
 
     /// Returns whether a zone can take one more fragment.
     fn can_take(&self, zone: &ZoneLoad) -> bool {
-        let full = self.zones.iter().filter(|load| load.fragments == self.max);
-        let most = full.map(|load| load.max).max().unwrap_or(0);
+        let fullest_zones = self.zones.iter().filter(|load| load.fragments == self.max);
+        let max_node_load = fullest_zones.map(|load| load.max).max().unwrap_or(0);
         Some(zone.fragments) == self.min
             && zone.fragments < self.max
-            && zone.min.is_some_and(|least| least < most)
+            && zone
+                .min
+                .is_some_and(|min_node_load| min_node_load < max_node_load)
     }
 
     /// Returns the lowest fragment count of a node in the zones with the fewest fragments.
@@ -146,32 +152,33 @@ impl<'a> Occupancy<'a> {
         if self.zones.len() < self.tree.zones.len() {
             return Some(0);
         }
-        let least = self
+        let emptiest_zones = self
             .zones
             .iter()
             .filter(|load| Some(load.fragments) == self.min);
-        least.filter_map(|load| load.min).min()
+        emptiest_zones.filter_map(|load| load.min).min()
     }
 }
 
 impl ZoneLoad {
     fn of(tree: &DriveTree, zone: usize, nodes: &[(usize, usize)]) -> Self {
-        let here = || {
+        let nodes_in_zone = || {
             nodes
                 .iter()
                 .filter(|entry| tree.nodes[entry.0].zone == zone)
         };
-        let least = if here().count() < tree.zones[zone].len() {
+        let min_load = if nodes_in_zone().count() < tree.zones[zone].len() {
             Some(0)
         } else {
-            let open = here().filter(|entry| entry.1 < tree.nodes[entry.0].drives.len());
-            open.map(|entry| entry.1).min()
+            let with_unused_drive =
+                nodes_in_zone().filter(|entry| entry.1 < tree.nodes[entry.0].drives.len());
+            with_unused_drive.map(|entry| entry.1).min()
         };
         Self {
             zone,
-            fragments: here().map(|entry| entry.1).sum(),
-            max: here().map(|entry| entry.1).max().unwrap_or(0),
-            min: least,
+            fragments: nodes_in_zone().map(|entry| entry.1).sum(),
+            max: nodes_in_zone().map(|entry| entry.1).max().unwrap_or(0),
+            min: min_load,
         }
     }
 }
@@ -228,10 +235,12 @@ impl Limits {
         for zone in &blob.zones {
             let (gives, takes) = (blob.can_give(zone), blob.can_take(zone));
             self.zones[zone.zone].add(bytes, zone.fragments, gives, takes);
-            let is_uneven = zone.min.is_some_and(|least| least < zone.max);
-            let here = blob.nodes.iter();
+            let is_uneven = zone
+                .min
+                .is_some_and(|min_node_load| min_node_load < zone.max);
+            let blob_nodes = blob.nodes.iter();
             for &(node, fragments) in
-                here.filter(|entry| blob.tree.nodes[entry.0].zone == zone.zone)
+                blob_nodes.filter(|entry| blob.tree.nodes[entry.0].zone == zone.zone)
             {
                 let gives = fragments == zone.max && (is_uneven || gives);
                 let has_unused_drive = fragments < blob.tree.nodes[node].drives.len();
@@ -263,8 +272,11 @@ impl ByteTotals {
     }
 
     /// Returns the minimum and maximum bytes. The maximum includes one fragment of each blob that
-    /// has none here yet. `each` is the `one_fragment_bytes` of all blobs.
-    const fn range(self, each: u64) -> (u64, u64) {
-        (self.min, self.max + (each - self.one_fragment_bytes))
+    /// has none here yet. `all_blobs_bytes` is the `one_fragment_bytes` of all blobs.
+    const fn range(self, all_blobs_bytes: u64) -> (u64, u64) {
+        (
+            self.min,
+            self.max + (all_blobs_bytes - self.one_fragment_bytes),
+        )
     }
 }

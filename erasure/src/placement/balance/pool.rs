@@ -49,7 +49,7 @@ impl PoolUsage {
             .add(&Occupancy::of(&self.tree, &drive_numbers), bytes);
     }
 
-    pub(super) fn plan(self, least_bytes: u64) -> PoolPlan {
+    pub(super) fn plan(self, min_deviation_bytes: u64) -> PoolPlan {
         let shares = shares::shares(&self.tree, &self.used_bytes, &self.limits);
         let loads = self
             .used_bytes
@@ -62,7 +62,7 @@ impl PoolUsage {
                     first: used_bytes,
                     now: used_bytes,
                     is_imbalanced: permille(deviation, share) >= IMBALANCE_PERMILLE
-                        && deviation >= least_bytes.max(1),
+                        && deviation >= min_deviation_bytes.max(1),
                 }
             });
         PoolPlan::new(self.tree, loads.collect(), self.spread)
@@ -135,11 +135,15 @@ impl PoolPlan {
     }
 
     pub(super) fn wanted_bytes(&self) -> u64 {
-        let far = self.loads.iter().filter(|load| load.is_imbalanced);
-        let [lacking, spare] = far.fold([0, 0], |[lacking, spare], load| {
-            [lacking + load.deficit(), spare + load.surplus()]
-        });
-        lacking.max(spare)
+        let imbalanced = self.loads.iter().filter(|load| load.is_imbalanced);
+        let [deficit_bytes, surplus_bytes] =
+            imbalanced.fold([0, 0], |[deficit_bytes, surplus_bytes], load| {
+                [
+                    deficit_bytes + load.deficit(),
+                    surplus_bytes + load.surplus(),
+                ]
+            });
+        deficit_bytes.max(surplus_bytes)
     }
 
     pub(super) fn worst_permille(&self) -> u64 {
@@ -160,8 +164,9 @@ impl PoolPlan {
     ) -> Vec<FragmentMove> {
         let before = self.tree.find(&location.placement.drives);
         self.seen_bytes += bytes * before.iter().flatten().count() as u64;
-        let waits = !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
-        if waits || bytes == 0 || !self.needs_rebalancing {
+        let is_misplaced =
+            !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
+        if is_misplaced || bytes == 0 || !self.needs_rebalancing {
             return Vec::new();
         }
         let mut blob = BlobMoves {
@@ -195,8 +200,8 @@ impl PoolPlan {
     fn next_move(&self, blob: &BlobMoves) -> Option<(usize, usize, usize)> {
         // Blobs written since the first pass can push `seen_bytes` beyond the total.
         let progress = rank(self.seen_bytes, self.total_bytes).min(FIXED_POINT_ONE);
-        let here = blob.after.iter().zip(&blob.before).enumerate();
-        let mut sources: Vec<(usize, usize)> = here
+        let fragment_drives = blob.after.iter().zip(&blob.before).enumerate();
+        let mut sources: Vec<(usize, usize)> = fragment_drives
             .filter(|(_, (now, before))| now == before)
             .filter_map(|(fragment, (now, _))| Some((fragment, (*now)?)))
             .filter(|&(_, drive)| self.loads[drive].can_give(blob.bytes))
@@ -256,9 +261,9 @@ impl Load {
     /// Returns whether the drive is imbalanced, is above its share, and has shed a smaller fraction
     /// of its surplus than `progress`, the completed fraction of the pass.
     fn is_behind(&self, progress: u64) -> bool {
-        let given = self.first.saturating_sub(self.now);
-        let due = self.first.saturating_sub(self.share);
-        self.is_imbalanced && self.now > self.share && rank(given, due) < progress
+        let shed_bytes = self.first.saturating_sub(self.now);
+        let initial_surplus = self.first.saturating_sub(self.share);
+        self.is_imbalanced && self.now > self.share && rank(shed_bytes, initial_surplus) < progress
     }
 
     /// Returns the drive's rank as a target, lowest first. Imbalanced drives below their share come

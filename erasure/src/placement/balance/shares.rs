@@ -83,21 +83,21 @@ impl FillModel<'_> {
     }
 }
 
-fn clamp_to_limits(used_bytes: f64, (least, max_bytes): (u64, u64)) -> f64 {
-    used_bytes.max(least as f64).min(max_bytes as f64)
+fn clamp_to_limits(used_bytes: f64, (min_bytes, max_bytes): (u64, u64)) -> f64 {
+    used_bytes.max(min_bytes as f64).min(max_bytes as f64)
 }
 
-/// Returns the level at which `used_bytes` reaches `total`, or the highest level if it never does.
-fn level_of(total: f64, used_bytes: impl Fn(f64) -> f64) -> f64 {
+/// Returns the level at which `bytes_at_level` reaches `total`, or the highest level if it never does.
+fn level_of(total: f64, bytes_at_level: impl Fn(f64) -> f64) -> f64 {
     let (mut low, mut high) = (0.0, 1.0);
     // Find an upper bound for the bisection. `MAX_LEVEL` is always enough: at that level, even drives
     // with a capacity of one byte would hold the total.
-    while used_bytes(high) < total && high < MAX_LEVEL {
+    while bytes_at_level(high) < total && high < MAX_LEVEL {
         high *= 16.0;
     }
     for _ in 0..BISECTION_STEPS {
         let middle = f64::midpoint(low, high);
-        if used_bytes(middle) < total {
+        if bytes_at_level(middle) < total {
             low = middle;
         } else {
             high = middle;

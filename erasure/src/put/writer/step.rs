@@ -117,10 +117,10 @@ mod tests {
         impl Future<Output = Result<(), String>>,
         oneshot::Receiver<()>,
     ) {
-        let ((go, wait), (tell, done)) = (oneshot::channel(), oneshot::channel());
+        let ((go, wait), (notify, done)) = (oneshot::channel(), oneshot::channel());
         let work = async move {
             wait.await.map_err(|error| error.to_string())?;
-            tell.send(()).map_err(|()| String::new())
+            notify.send(()).map_err(|()| String::new())
         };
         (go, work, done)
     }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_step_goes_on_by_itself_until_it_is_dropped() {
+    async fn a_step_runs_in_the_background_until_it_is_dropped() {
         let (go, work, done) = waiting();
         let _step = Step::start(work);
         go.send(()).unwrap();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_unstoppable_ends_whenever_it_is_dropped() {
+    async fn detached_work_completes_after_it_is_dropped() {
         for is_begun in [false, true] {
             let (go, work, done) = waiting();
             let mut outcome = Box::pin(DetachOnDrop::new(work).outcome());

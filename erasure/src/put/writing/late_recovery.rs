@@ -51,14 +51,14 @@ impl BlobWrite<'_> {
         }
         let needed_bytes = space_needed(layout.fragment_len(self.spec.len));
         let drives = shared.store.drives();
-        let keeps = |drive: &&Drive| {
+        let holds_surviving_fragment = |drive: &&Drive| {
             let mut fragments = self.fragments.iter().enumerate();
             fragments.any(|(at, it)| surviving.contains(at) && it.drive() == Some(drive.id))
         };
-        let occupied: Vec<&Drive> = drives.iter().filter(keeps).collect();
+        let occupied: Vec<&Drive> = drives.iter().filter(holds_surviving_fragment).collect();
         let is_free = |drive: &&Drive| {
             self.spec.pool.can_write(drive, needed_bytes)
-                && !keeps(drive)
+                && !holds_surviving_fragment(drive)
                 && !self.may_hold_leftover(drive.id)
                 && !shared.health.is_suspect(drive.id, Access::Write)
         };
@@ -66,7 +66,8 @@ impl BlobWrite<'_> {
         let missing = (0..self.fragments.len()).filter(|&index| !surviving.contains(index));
         let missing: Vec<usize> = missing.collect();
         let mut rng = shared.rng.lock();
-        let mut choose = |drives: &[&Drive], among: &[usize]| weighted(drives, among, &mut *rng);
+        let mut choose =
+            |drives: &[&Drive], positions: &[usize]| weighted(drives, positions, &mut *rng);
         [Order::ByZone, Order::ByNode]
             .into_iter()
             .find_map(|order| {
@@ -170,7 +171,7 @@ impl BlobWrite<'_> {
             self.restart_on(*index, drive, Vec::new());
         }
         let reading = Arc::new(ReadState::new(Arc::clone(self.shared), location, &indices));
-        let fed = self.write_rebuilt(&reading, &indices).await;
+        let result = self.write_rebuilt(&reading, &indices).await;
         for index in reading.found_damaged() {
             if let Fragment::Durable(drive) = self.fragments[index] {
                 self.mark_lost(
@@ -181,17 +182,17 @@ impl BlobWrite<'_> {
                 );
             }
         }
-        fed
+        result
     }
 
     /// Writes the rebuilt blocks of the restarted fragments, and commits them.
     async fn write_rebuilt(
         &mut self,
         reading: &Arc<ReadState>,
-        begun: &[usize],
+        restarted: &[usize],
     ) -> Result<(), Unavailable> {
         for stripe in 0..self.spec.layout.stripes(self.spec.len) {
-            let blocks = rebuild_stripe(reading, begun, stripe).await?;
+            let blocks = rebuild_stripe(reading, restarted, stripe).await?;
             self.deliver(|index| Message::Block(blocks[&index].clone()))
                 .await;
             let mut fragments = self.fragments.iter();

@@ -62,7 +62,7 @@ mod tests {
     use super::{BLOCK_LEN, Blocks, Bytes};
 
     #[test]
-    fn a_body_comes_out_whole_however_it_was_cut() {
+    fn blocks_reproduce_the_body_for_any_piece_length() {
         for len in [5, BLOCK_LEN - 1, BLOCK_LEN, 3 * BLOCK_LEN + 1000] {
             let body: Bytes = (0..len).map(|at| (at % 251) as u8).collect();
             for piece_len in [999, BLOCK_LEN, 2 * BLOCK_LEN + 1] {

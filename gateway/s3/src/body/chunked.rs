@@ -158,11 +158,11 @@ impl ChunkedDecoder {
 
 impl Chunk {
     fn take(&mut self, input: &mut Bytes) -> Bytes {
-        let here = usize::try_from(self.remaining)
+        let len = usize::try_from(self.remaining)
             .unwrap_or(usize::MAX)
             .min(input.len());
-        let data = input.split_to(here);
-        self.remaining -= here as u64;
+        let data = input.split_to(len);
+        self.remaining -= len as u64;
         if let Some(signed) = &mut self.signed {
             signed.data_sha256.update(&data);
         }
@@ -205,11 +205,11 @@ impl ChunkHead {
 /// once it is complete.
 fn take_line(line: &mut Vec<u8>, input: &mut Bytes) -> Result<Option<Vec<u8>>, S3Error> {
     let end = input.iter().position(|&byte| byte == b'\n');
-    let here = end.map_or(input.len(), |end| end + 1);
-    if line.len() + here > MAX_HEAD_BYTES {
+    let len = end.map_or(input.len(), |end| end + 1);
+    if line.len() + len > MAX_HEAD_BYTES {
         return Err(malformed("a chunk header is too long"));
     }
-    line.extend_from_slice(&input.split_to(here));
+    line.extend_from_slice(&input.split_to(len));
     if end.is_none() {
         return Ok(None);
     }
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_given_without_a_copy_and_without_waiting_for_the_chunk() {
+    fn partial_chunk_data_is_returned_without_copying() {
         let mut decoder = ChunkedDecoder::new(1 << 30, None);
         let mut input = Bytes::from_static(b"40000000\r\nabc");
         let address = input[10..].as_ptr();

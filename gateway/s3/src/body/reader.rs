@@ -76,8 +76,8 @@ where
     let mut reader = BodyReader::new(framing, payload, claims, DigestSlot::new(), raw)?;
     // Without a declared length the last piece can't be recognised, so none is withheld.
     reader.unhashed_len = u64::MAX;
-    if let Some(work) = &mut reader.work {
-        work.decoder = Decoder::OpenEnded { len: 0 };
+    if let Some(verification) = &mut reader.verification {
+        verification.decoder = Decoder::OpenEnded { len: 0 };
     }
     Ok(reader.into_body(MAX_SINGLE_BODY_LEN))
 }
@@ -130,7 +130,7 @@ struct BodyReader {
     withheld: Option<Bytes>,
     slot: DigestSlot,
     /// `None` once the end has been verified.
-    work: Option<Verification>,
+    verification: Option<Verification>,
 }
 
 /// The state that the final verification consumes.
@@ -171,7 +171,7 @@ impl BodyReader {
             }
         };
         let hasher = BodyHasher::new(claims, payload.mode);
-        let work = Some(Verification {
+        let verification = Some(Verification {
             decoder,
             blocks: Blocks::new(len),
             hasher,
@@ -183,7 +183,7 @@ impl BodyReader {
             unhashed_len: len,
             withheld: None,
             slot,
-            work,
+            verification,
         })
     }
 
@@ -201,9 +201,9 @@ impl BodyReader {
 
     /// Returns the next piece, or `None` after the last piece once everything has been verified.
     async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
-        while let Some(work) = &mut self.work {
-            if let Some(piece) = work.blocks.pop() {
-                work.hasher.update(&piece).await;
+        while let Some(verification) = &mut self.verification {
+            if let Some(piece) = verification.blocks.pop() {
+                verification.hasher.update(&piece).await;
                 // The decoder never returns more than the declared length.
                 self.unhashed_len -= piece.len() as u64;
                 if self.unhashed_len > 0 {
@@ -212,8 +212,8 @@ impl BodyReader {
                 self.withheld = Some(piece);
                 continue;
             }
-            if let Some(piece) = work.decoder.decode(&mut self.input)? {
-                work.blocks.push(piece);
+            if let Some(piece) = verification.decoder.decode(&mut self.input)? {
+                verification.blocks.push(piece);
                 continue;
             }
             // Frees the read buffer for the next read.
@@ -235,7 +235,7 @@ impl BodyReader {
             hasher,
             trailer,
             ..
-        }) = self.work.take()
+        }) = self.verification.take()
         {
             let in_trailer = decoder.finish(trailer)?;
             self.slot.fill(hasher.finish(in_trailer).await?);

@@ -84,7 +84,7 @@ mod tests {
     const CRC32C: ChecksumAlgorithm = ChecksumAlgorithm::Crc32c;
 
     #[test]
-    fn every_way_in_which_clients_end_their_lines_is_read() {
+    fn all_known_line_endings_are_accepted() {
         for tail in [
             "x-amz-checksum-crc32c:sOO8/Q==\r\n\r\n",
             "X-Amz-Checksum-CRC32C: sOO8/Q== \r\n\r\n",
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_announced_and_nothing_else() {
+    fn missing_unannounced_and_invalid_fields_are_rejected() {
         for (tail, announced) in [
             ("", Some(CRC32C)),
             ("\r\n\r\n", Some(CRC32C)),

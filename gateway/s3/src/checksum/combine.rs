@@ -62,9 +62,11 @@ pub fn full_object(
     };
     check(algorithm, parts)?;
     let (first, rest) = parts.split_first().ok_or(CombineError::NoParts)?;
-    let combined = rest.iter().fold(number(&first.checksum), |before, part| {
-        polynomial.combine(before, number(&part.checksum), part.len_bytes)
-    });
+    let combined = rest
+        .iter()
+        .fold(crc_value(&first.checksum), |before, part| {
+            polynomial.combine(before, crc_value(&part.checksum), part.len_bytes)
+        });
     Ok(from_crc(algorithm, combined))
 }
 
@@ -81,7 +83,7 @@ fn check(algorithm: ChecksumAlgorithm, parts: &[PartChecksum]) -> Result<(), Com
     Ok(())
 }
 
-fn number(checksum: &Checksum) -> u64 {
+fn crc_value(checksum: &Checksum) -> u64 {
     checksum
         .digest
         .iter()
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn combined_crcs_are_those_of_the_joined_bytes() {
+    fn combined_crc_equals_crc_of_concatenated_parts() {
         let bytes: Vec<u8> = (0..70_000_u32).map(|n| (n * 31 % 253) as u8).collect();
         let cuts: [&[usize]; 5] = [&[0], &[1], &[35_000], &[1, 2, 3, 69_999], &[0, 70_000]];
         let crcs = [
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn shas_mixtures_and_nothing_are_refused() {
+    fn non_crc_mixed_and_empty_parts_are_rejected() {
         let sha1 = ChecksumAlgorithm::Sha1;
         let parts = parts_of(sha1, &[b"one"]);
         assert_eq!(full_object(sha1, &parts), Err(CombineError::NotACrc(sha1)));

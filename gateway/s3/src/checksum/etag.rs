@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_md5_of_md5s() {
+    fn etag_is_the_md5_of_the_part_md5s() {
         let parts: [[u8; 16]; 2] = [Md5::digest(b"a").into(), Md5::digest(b"b").into()];
         let joined = Md5::digest(parts.concat());
         assert_eq!(multipart_etag(&parts), format!("{}-2", hex::encode(joined)));

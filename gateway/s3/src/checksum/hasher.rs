@@ -69,7 +69,7 @@ mod tests {
     /// The CRC values come from the CRC catalogue ("123456789"), and the others from Python's
     /// hashlib and AWS's CRT.
     #[test]
-    fn published_check_values_hold() {
+    fn checksums_match_published_test_vectors() {
         for (algorithm, hex_value) in [
             (ChecksumAlgorithm::Crc32, "cbf43926"),
             (ChecksumAlgorithm::Crc32c, "e3069283"),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn it_does_not_matter_how_the_bytes_are_cut() {
+    fn checksum_is_independent_of_piece_length() {
         let bytes: Vec<u8> = (0..100_000_u32).map(|n| (n * 7 % 251) as u8).collect();
         for algorithm in ChecksumAlgorithm::ALL {
             let whole = ChecksumHasher::checksum(algorithm, &bytes);

@@ -84,7 +84,7 @@ impl RequestedCommitMode {
     /// `InvalidArgument` for an invalid value. `NotImplemented` for an unknown `x-holdfast-`
     /// header.
     pub fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
-        let mut wish = Self::Policy;
+        let mut requested_mode = Self::Policy;
         for (name, value) in headers {
             if !name.as_str().starts_with(PREFIX)
                 || [READ, SESSION, header::AS_OF, header::GROUP].contains(name)
@@ -97,7 +97,7 @@ impl RequestedCommitMode {
             }
             let text = value.trim().to_ascii_lowercase();
             let regions = text.strip_prefix("semi-sync:");
-            wish = match (&*text, regions.and_then(|it| it.parse().ok())) {
+            requested_mode = match (&*text, regions.and_then(|it| it.parse().ok())) {
                 ("async", _) => Self::Policy,
                 ("sync", _) => Self::All,
                 (_, Some(regions @ 1..)) => Self::AtLeast(regions),
@@ -107,7 +107,7 @@ impl RequestedCommitMode {
                 }
             };
         }
-        Ok(wish)
+        Ok(requested_mode)
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
     use crate::error::ErrorCode;
 
-    fn wish(name: &'static str, value: &str) -> Result<RequestedCommitMode, ErrorCode> {
+    fn requested_mode(name: &'static str, value: &str) -> Result<RequestedCommitMode, ErrorCode> {
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-meta-x-holdfast-commit", "1".parse().unwrap());
         headers.insert(HeaderName::from_static(name), value.parse().unwrap());
@@ -130,14 +130,21 @@ mod tests {
             (" Sync ", RequestedCommitMode::All),
             ("semi-sync:2", RequestedCommitMode::AtLeast(2)),
         ] {
-            assert_eq!(wish("x-holdfast-commit", value), Ok(wanted));
+            assert_eq!(requested_mode("x-holdfast-commit", value), Ok(wanted));
         }
         for value in ["", "semi-sync", "semi-sync:0", "semi-sync:300", "yes"] {
             let refused = Err(ErrorCode::InvalidArgument);
-            assert_eq!(wish("x-holdfast-commit", value), refused, "{value}");
+            assert_eq!(
+                requested_mode("x-holdfast-commit", value),
+                refused,
+                "{value}"
+            );
         }
-        let unknown = wish("x-holdfast-next-year", "7");
+        let unknown = requested_mode("x-holdfast-next-year", "7");
         assert_eq!(unknown, Err(ErrorCode::NotImplemented));
-        assert_eq!(wish("x-other", "7"), Ok(RequestedCommitMode::Policy));
+        assert_eq!(
+            requested_mode("x-other", "7"),
+            Ok(RequestedCommitMode::Policy)
+        );
     }
 }

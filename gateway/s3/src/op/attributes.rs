@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_is_the_digest_it_says() {
+    fn owner_id_is_the_sha256_of_holdfast() {
         use sha2::Digest;
         assert_eq!(hex::encode(sha2::Sha256::digest(b"holdfast")), OWNER_ID);
     }

@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_composite_value_says_of_how_many_parts() {
+    fn composite_checksum_includes_the_part_count() {
         let text = "AAAAAQ==-3";
         let checksum = ObjectChecksum::parse(ChecksumAlgorithm::Crc32, text).unwrap();
         assert_eq!(
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_headers_lead_to_the_algorithm() {
+    fn algorithms_are_found_by_name_and_header() {
         for algorithm in ChecksumAlgorithm::ALL {
             assert_eq!(
                 ChecksumAlgorithm::from_name(algorithm.as_str()),

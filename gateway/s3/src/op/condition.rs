@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_that_lies_ahead_is_no_condition() {
+    fn future_if_modified_since_is_ignored() {
         let etag = ETag::from_text("aa");
         let conditions = ReadConditions {
             if_modified_since: at(1_000_001),

@@ -90,7 +90,7 @@ mod tests {
     use crate::error::ErrorCode;
 
     #[test]
-    fn ranges_name_the_bytes_they_say() {
+    fn ranges_resolve_to_byte_offsets() {
         let cases = [
             ("bytes=0-0", 10, 0..1),
             ("bytes=0-9", 10, 0..10),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_single_range_of_bytes_is_ignored() {
+    fn invalid_and_multiple_ranges_are_ignored() {
         for text in [
             "",
             "bytes",

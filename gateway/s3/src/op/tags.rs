@@ -47,14 +47,14 @@ impl TagSet {
                 return Err(S3Error::message(ErrorCode::InvalidTag, message).with("TagKey", key));
             }
         }
-        let (most, message) = match resource {
+        let (max_tags, message) = match resource {
             Tagged::Object => (Self::MAX_OF_OBJECT, "Object tags cannot be greater than 10"),
             Tagged::Bucket => (
                 Self::MAX_OF_BUCKET,
                 "Bucket tag count cannot be greater than 50",
             ),
         };
-        if tags.len() > most {
+        if tags.len() > max_tags {
             return Err(S3Error::message(ErrorCode::BadRequest, message));
         }
         Ok(Self(tags))
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn each_limit_holds_one_below_and_not_one_above() {
+    fn tags_are_accepted_up_to_each_limit_and_rejected_beyond() {
         let one = |key: &str, value: &str| TagSet::new([pair(key, value)], Tagged::Object);
         assert!(one(&"é".repeat(128), &"é".repeat(256)).is_ok());
         assert!(one("a+-=._:/@ b\u{a0}1", "").is_ok());

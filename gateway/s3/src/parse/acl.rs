@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn other_operations_ignore_only_an_acl_that_grants_nothing() {
+    fn other_operations_accept_only_acls_without_effect() {
         let check = |name, value| {
             refuse_unused_headers(OperationKind::UploadPart, &headers(&[(name, value)]))
         };

@@ -268,22 +268,22 @@ fn sample_of_header(name: &str) -> &'static str {
 /// A row of the page's tables: the names, the operations that it covers, and the status.
 struct Row {
     names: Vec<String>,
-    place: String,
+    scope: String,
     status: String,
 }
 
 impl Row {
     /// Returns whether the row applies to an operation.
-    fn is_about(&self, request: &TestRequest) -> bool {
-        match self.place.as_str() {
+    fn applies_to(&self, request: &TestRequest) -> bool {
+        match self.scope.as_str() {
             "everywhere" => true,
             "with a body" => request.has_a_body(),
-            _ => self.names_it(request),
+            _ => self.names_operation(request),
         }
     }
 
-    fn names_it(&self, request: &TestRequest) -> bool {
-        self.place
+    fn names_operation(&self, request: &TestRequest) -> bool {
+        self.scope
             .split(", ")
             .any(|name| name == request.entry.name)
     }
@@ -305,7 +305,7 @@ fn rows(heading: &str) -> Vec<Row> {
                 names: names
                     .map(|name| name.trim_matches('`').to_owned())
                     .collect(),
-                place: cells[1].replace('`', ""),
+                scope: cells[1].replace('`', ""),
                 status: cells[2].to_owned(),
             }
         })
@@ -326,8 +326,8 @@ fn model(kind: &str) -> BTreeMap<&'static str, BTreeSet<&'static str>> {
 
 /// Returns the page's status for `name` on an operation, and whether a row covers that operation
 /// explicitly.
-fn says<'r>(rows: &'r [Row], name: &str, request: &TestRequest) -> (&'r str, bool) {
-    let about: Vec<&Row> = rows
+fn documented_status<'r>(rows: &'r [Row], name: &str, request: &TestRequest) -> (&'r str, bool) {
+    let rows_for_name: Vec<&Row> = rows
         .iter()
         .filter(|row| {
             row.names
@@ -336,12 +336,14 @@ fn says<'r>(rows: &'r [Row], name: &str, request: &TestRequest) -> (&'r str, boo
         })
         .collect();
     // A row that names the operation takes precedence over one for all operations with a body.
-    let named = about.iter().find(|row| row.names_it(request));
-    let own = named.or_else(|| about.iter().find(|row| row.is_about(request)));
-    if let Some(own) = own {
-        return (&own.status, true);
+    let named = rows_for_name
+        .iter()
+        .find(|row| row.names_operation(request));
+    let applicable = named.or_else(|| rows_for_name.iter().find(|row| row.applies_to(request)));
+    if let Some(applicable) = applicable {
+        return (&applicable.status, true);
     }
-    let elsewhere = about.iter().find(|row| row.place == "elsewhere");
+    let elsewhere = rows_for_name.iter().find(|row| row.scope == "elsewhere");
     (elsewhere.map_or("ignored", |row| &row.status), false)
 }
 
@@ -349,20 +351,20 @@ fn says<'r>(rows: &'r [Row], name: &str, request: &TestRequest) -> (&'r str, boo
 fn compare(
     kind: &str,
     rows: &[Row],
-    tried: impl Fn(&TestRequest, &'static str) -> Option<(Outcome, Outcome)>,
+    parse_without_and_with: impl Fn(&TestRequest, &'static str) -> Option<(Outcome, Outcome)>,
 ) {
     let (model, operations) = (model(kind), operations());
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let described: BTreeSet<String> = rows
         .iter()
         .flat_map(|row| row.names.iter().map(|name| name.to_ascii_lowercase()))
         .collect();
-    for (name, of_it) in &model {
+    for (name, aws_operations) in &model {
         if !described.contains(&name.to_ascii_lowercase()) {
-            wrong.push(format!("{name} is not on the page"));
+            mismatches.push(format!("{name} is not on the page"));
         }
         for request in &operations {
-            let Some((without, with)) = tried(request, name) else {
+            let Some((without, with)) = parse_without_and_with(request, name) else {
                 continue;
             };
             if with
@@ -372,34 +374,34 @@ fn compare(
                 // This name selects a different operation, which has its own row.
                 continue;
             }
-            let (says, is_said) = says(rows, name, request);
+            let (documented_status, is_documented) = documented_status(rows, name, request);
             let found = status(&without, &with);
             let operation = request.entry.name;
-            if says != found {
+            if documented_status != found {
                 let with = with.map_err(|error| error.code());
-                wrong.push(format!(
-                    "{name} of {operation}: {says} on the page, {found}: {with:?}"
+                mismatches.push(format!(
+                    "{name} of {operation}: {documented_status} on the page, {found}: {with:?}"
                 ));
             }
-            if of_it.contains(operation) && !is_said {
-                wrong.push(format!(
+            if aws_operations.contains(operation) && !is_documented {
+                mismatches.push(format!(
                     "{name} of {operation} is AWS's and not on the page"
                 ));
             }
         }
     }
     for row in rows {
-        let named = row.place.split(", ").filter(|name| *name != "everywhere");
+        let named = row.scope.split(", ").filter(|name| *name != "everywhere");
         for name in named.filter(|name| !["elsewhere", "with a body"].contains(name)) {
             let exists = OPERATIONS.iter().any(|entry| entry.name == name);
             assert!(exists, "{name} of {:?} is no operation", row.names);
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
-fn each_operation_is_understood_as_it_is_asked_for_here() {
+fn minimal_request_of_each_operation_parses() {
     for request in operations() {
         let found = request.outcome(None, None);
         let kind = found.as_ref().map(|(operation, _)| operation.kind());
@@ -420,7 +422,7 @@ fn each_operation_is_understood_as_it_is_asked_for_here() {
 }
 
 #[test]
-fn the_page_says_what_becomes_of_each_query_parameter() {
+fn page_matches_handling_of_each_query_parameter() {
     compare("query", &rows("Query parameters"), |request, name| {
         let mut plain = TestRequest {
             entry: request.entry,
@@ -437,7 +439,7 @@ fn the_page_says_what_becomes_of_each_query_parameter() {
 }
 
 #[test]
-fn the_page_says_what_becomes_of_each_header() {
+fn page_matches_handling_of_each_request_header() {
     compare("header", &rows("Request headers"), |request, name| {
         // The body's reader checks the length, and authorization checks the owner.
         if name == "content-length" || name.ends_with("expected-bucket-owner") {
@@ -455,7 +457,7 @@ fn the_page_says_what_becomes_of_each_header() {
 }
 
 #[test]
-fn the_page_has_each_header_of_an_answer() {
+fn page_lists_each_response_header() {
     let rows = rows("Response headers");
     let described: BTreeSet<String> = rows
         .iter()
@@ -473,7 +475,7 @@ fn the_page_has_each_header_of_an_answer() {
 }
 
 #[test]
-fn the_page_has_the_words_that_choose_an_operation() {
+fn page_lists_each_subresource() {
     let path = "../../docs/s3-compat.md";
     let page = std::fs::read_to_string(path).unwrap();
     let (_, words) = page.split_once("\n<!-- words -->\n").unwrap();

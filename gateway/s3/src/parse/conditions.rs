@@ -30,7 +30,7 @@ pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagConditio
     if text == "*" {
         return Ok(ETagCondition::Any);
     }
-    let unmarked = |tag| match comparison {
+    let comparable_tag = |tag| match comparison {
         // A weak ETag keeps its `W/` prefix, so it matches no stored ETag.
         Comparison::Strong => tag,
         Comparison::Weak => str::strip_prefix(tag, "W/").unwrap_or(tag),
@@ -42,7 +42,7 @@ pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagConditio
             is_quoted ^= character == '"';
             character == ',' && !is_quoted
         })
-        .map(|tag| unmarked(tag.trim()))
+        .map(|tag| comparable_tag(tag.trim()))
         .filter(|tag| !tag.is_empty())
         .map(ETag::from_text)
         .collect();

@@ -179,11 +179,11 @@ mod tests {
 
     const KEY: &str = "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=";
     const MD5: &str = "KYvwGXoFFJ42a2u2GDWhwQ==";
-    const FAMILY: &str = "x-amz-server-side-encryption";
+    const HEADER_PREFIX: &str = "x-amz-server-side-encryption";
 
     fn headers(pairs: &[(&str, &str)]) -> Result<Headers, S3Error> {
         let pairs = pairs.iter().map(|(name, value)| {
-            let name = format!("{FAMILY}{name}");
+            let name = format!("{HEADER_PREFIX}{name}");
             (
                 name.parse::<HeaderName>().unwrap(),
                 HeaderValue::from_str(value).unwrap(),
@@ -193,12 +193,12 @@ mod tests {
     }
 
     fn of(pairs: &[(&str, &str)]) -> Result<WriteEncryption, (ErrorCode, String)> {
-        let told = |error: S3Error| (error.code(), error.text().to_owned());
-        of_write(&headers(pairs).map_err(told)?).map_err(told)
+        let code_and_message = |error: S3Error| (error.code(), error.text().to_owned());
+        of_write(&headers(pairs).map_err(code_and_message)?).map_err(code_and_message)
     }
 
     #[test]
-    fn encryption_is_asked_for_in_three_ways() {
+    fn default_sse_s3_and_sse_c_are_parsed() {
         assert_eq!(of(&[]), Ok(WriteEncryption::BucketDefault));
         assert_eq!(of(&[("", "AES256")]), Ok(WriteEncryption::ServerKey));
         let bucket_key = ("-bucket-key-enabled", "true");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_aws_words_and_shows_no_key() {
+    fn errors_use_aws_messages_and_omit_the_key() {
         use ErrorCode::{InvalidArgument, InvalidEncryptionAlgorithmError, NotImplemented};
         let algorithm = ("-customer-algorithm", "AES256");
         let (key, md5) = (("-customer-key", KEY), ("-customer-key-md5", MD5));
@@ -301,8 +301,8 @@ mod tests {
             assert!(message.contains(words), "{pairs:?}: {message}");
             assert!(!message.contains(KEY));
         }
-        let both_twice = headers(&[("", "AES256")]).unwrap();
-        let error = refuse_on_reads(OperationKind::UploadPart, &both_twice).unwrap_err();
+        let sse_s3_headers = headers(&[("", "AES256")]).unwrap();
+        let error = refuse_on_reads(OperationKind::UploadPart, &sse_s3_headers).unwrap_err();
         assert_eq!(error.code(), InvalidArgument);
     }
 }

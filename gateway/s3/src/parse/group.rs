@@ -28,13 +28,13 @@ impl FromRequest for CreateGroupInput {
 
 impl FromRequest for GroupInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        let word = request
+        let group_parameter = request
             .query
             .iter()
             .find(|(name, _)| name.starts_with(GROUP_PARAMETER));
         let id = request
             .query
-            .get(word.map_or(GROUP_PARAMETER, |(name, _)| name))?;
+            .get(group_parameter.map_or(GROUP_PARAMETER, |(name, _)| name))?;
         Ok(Self {
             bucket: request.bucket()?,
             id: GroupId::parse(id.unwrap_or_default())?,

@@ -34,10 +34,10 @@ impl FromRequest for HistoryInput {
             ));
         }
         let (is_list, is_preview) = (request.query.has(LIST), request.query.has(PREVIEW));
-        let word = if is_preview { PREVIEW } else { RESTORE };
+        let point_parameter = if is_preview { PREVIEW } else { RESTORE };
         let point = |text| {
             Point::parse_fixed(text)
-                .map_err(|it| S3Error::invalid_argument(it.to_string(), word, text))
+                .map_err(|it| S3Error::invalid_argument(it.to_string(), point_parameter, text))
         };
         let continuation = request.parameter("continuation-token")?;
         Ok(Self {
@@ -47,7 +47,7 @@ impl FromRequest for HistoryInput {
             continuation: continuation
                 .filter(|_| is_list || is_preview)
                 .map(str::to_owned),
-            point: request.parameter(word)?.map(point).transpose()?,
+            point: request.parameter(point_parameter)?.map(point).transpose()?,
             keep_new: has_option(request, "keep-new", "true")?,
         })
     }

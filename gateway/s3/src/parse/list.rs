@@ -9,11 +9,11 @@ use crate::op::{
     ListObjectsV2Input, MAX_KEYS,
 };
 
-fn filter(request: &Request<'_>, count: &str) -> Result<ListFilter, S3Error> {
+fn filter(request: &Request<'_>, page_size_parameter: &str) -> Result<ListFilter, S3Error> {
     Ok(ListFilter {
         prefix: text(request, "prefix")?,
         delimiter: request.parameter("delimiter")?.map(str::to_owned),
-        max_keys: request.count(count, MAX_KEYS)?,
+        max_keys: request.count(page_size_parameter, MAX_KEYS)?,
         encoding: encoding(request)?,
     })
 }

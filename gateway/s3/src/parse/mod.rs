@@ -239,12 +239,12 @@ impl Request<'_> {
         Ok(self.query.get(name)?.filter(|value| !value.is_empty()))
     }
 
-    /// Parses a count of entries, capped at `most`. An absent or empty value means `most`.
-    fn count(&self, name: &str, most: u32) -> Result<u32, S3Error> {
+    /// Parses a count of entries, capped at `max`. An absent or empty value means `max`.
+    fn count(&self, name: &str, max: u32) -> Result<u32, S3Error> {
         let Some(text) = self.parameter(name)? else {
-            return Ok(most);
+            return Ok(max);
         };
-        count(name, text).map(|count| count.min(most))
+        count(name, text).map(|count| count.min(max))
     }
 }
 

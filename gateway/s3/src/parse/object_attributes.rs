@@ -22,7 +22,8 @@ impl FromRequest for GetObjectAttributesInput {
             key: request.key()?,
             version_id: request.version_id()?,
             wanted: wanted(request)?,
-            max_parts: number(&header::MAX_PARTS)?.map_or(MAX_KEYS, |most| most.min(MAX_KEYS)),
+            max_parts: number(&header::MAX_PARTS)?
+                .map_or(MAX_KEYS, |requested| requested.min(MAX_KEYS)),
             part_number_marker: number(&header::PART_NUMBER_MARKER)?.unwrap_or(0),
             customer_key: encryption::customer_key(headers)?,
         })

@@ -15,19 +15,19 @@ const MAX_PREFIX_LEN: usize = 1024;
 
 impl FromRequest for PinInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        let word = if request.query.has(DELETE) {
+        let name_parameter = if request.query.has(DELETE) {
             DELETE
         } else {
             PIN
         };
-        let name = request.query.get(word)?.unwrap_or_default();
+        let name = request.query.get(name_parameter)?.unwrap_or_default();
         if name.len() > MAX_NAME_LEN
             || !name
                 .bytes()
                 .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
         {
             let rule = "A pin's name has up to 64 letters, digits, hyphens, underscores and dots.";
-            return Err(S3Error::invalid_argument(rule, word, name));
+            return Err(S3Error::invalid_argument(rule, name_parameter, name));
         }
         let prefix = request.query.get("prefix")?.unwrap_or_default();
         if prefix.len() > MAX_PREFIX_LEN || !fits_xml(prefix) {

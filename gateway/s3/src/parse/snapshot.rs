@@ -23,16 +23,18 @@ impl FromRequest for SnapshotInput {
                 mode,
             ));
         }
-        let word = if request.query.has(DELETE) {
+        let name_parameter = if request.query.has(DELETE) {
             DELETE
         } else {
             CREATE
         };
-        let text = request.query.get(word)?.unwrap_or_default();
+        let text = request.query.get(name_parameter)?.unwrap_or_default();
         let name = SnapshotName::parse(text);
         Ok(Self {
             bucket: request.bucket()?,
-            name: name.map_err(|error| S3Error::invalid_argument(error.to_string(), word, text))?,
+            name: name.map_err(|error| {
+                S3Error::invalid_argument(error.to_string(), name_parameter, text)
+            })?,
         })
     }
 }

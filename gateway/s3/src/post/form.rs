@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_form_without_any_part_of_a_signature_needs_no_policy() {
+    fn only_unsigned_forms_need_no_policy() {
         let bucket = BucketName::parse("photos").unwrap();
         let anonymous = form(&[]);
         assert!(!anonymous.claim().is_signed());

@@ -216,10 +216,10 @@ impl Condition {
     fn holds(&self, value: &str) -> bool {
         match &self.test {
             Test::Equal(wanted) => value == wanted,
-            Test::StartsWith(begin) if self.field == "content-type" => value
+            Test::StartsWith(prefix) if self.field == "content-type" => value
                 .split(',')
-                .all(|kind| kind.trim_start().starts_with(begin.as_str())),
-            Test::StartsWith(begin) => value.starts_with(begin.as_str()),
+                .all(|kind| kind.trim_start().starts_with(prefix.as_str())),
+            Test::StartsWith(prefix) => value.starts_with(prefix.as_str()),
             Test::Impossible => false,
         }
     }
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_several_content_types_begins_as_the_policy_says() {
+    fn every_listed_content_type_must_have_the_prefix() {
         let images = "[\"starts-with\", \"$Content-Type\", \"image/\"]";
         let is_allowed = |value| check(images, &[("content-type", value)]).is_ok();
         assert!(is_allowed("image/png"));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_ends() {
+    fn policy_expires() {
         let policy = policy("").unwrap();
         let at = |text| Timestamp::from_iso8601(text).unwrap();
         assert!(policy.check(at("2030-01-01T00:00:00Z"), &[]).is_ok());
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_ranges_both_hold() {
+    fn two_size_ranges_are_intersected() {
         let size = |conditions: &str| policy(conditions).unwrap().size();
         assert_eq!(size(""), None);
         let range = |min, max| Some(SizeRange { min, max });
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_policy_is_refused() {
+    fn invalid_policies_are_rejected() {
         for conditions in [
             "1",
             "\"x\"",

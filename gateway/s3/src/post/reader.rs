@@ -208,7 +208,7 @@ impl FormReader {
                 PatternMatch::At(at) => {
                     let value = self.buffer.split_to(searched + at).freeze();
                     self.buffer.advance(end.len());
-                    self.count(read, value.len() + end.len())?;
+                    self.count_bytes_before_file(read, value.len() + end.len())?;
                     return Ok(value);
                 }
                 PatternMatch::MayBeginAt(at) => searched += at,
@@ -225,7 +225,7 @@ impl FormReader {
             self.read_more_fields(*read).await?;
         }
         let next = self.buffer.split_to(2);
-        self.count(read, 2)?;
+        self.count_bytes_before_file(read, 2)?;
         match &*next {
             b"\r\n" => Ok(true),
             b"--" => Ok(false),
@@ -237,7 +237,7 @@ impl FormReader {
         part_head(&self.read_until(b"\r\n\r\n", read).await?).ok_or_else(malformed)
     }
 
-    fn count(&self, read: &mut usize, len: usize) -> Result<(), S3Error> {
+    fn count_bytes_before_file(&self, read: &mut usize, len: usize) -> Result<(), S3Error> {
         *read += len;
         if *read > MAX_BEFORE_FILE {
             return Err(too_long());
@@ -312,16 +312,16 @@ fn part_head(head: &[u8]) -> Option<PartHead> {
     let (mut name, mut filename) = (None, None);
     loop {
         let (parameter, value) = rest.split_once('=')?;
-        let (value, behind) = parameter_value(value)?;
+        let (value, after_value) = parameter_value(value)?;
         match parameter.trim().to_ascii_lowercase().as_str() {
             "name" if name.is_none() => name = Some(value),
             "filename" if filename.is_none() => filename = Some(value),
             "name" | "filename" => return None,
             _ => {}
         }
-        match behind.trim_start().strip_prefix(';') {
+        match after_value.trim_start().strip_prefix(';') {
             Some(next) => rest = next,
-            None if behind.trim().is_empty() => break,
+            None if after_value.trim().is_empty() => break,
             None => return None,
         }
     }
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_says_its_name() {
+    fn part_headers_yield_name_and_filename() {
         let of = |head: &str| {
             part_head(head.as_bytes()).map(|head| (head.name, head.filename.unwrap_or_default()))
         };

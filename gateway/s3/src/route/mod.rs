@@ -48,8 +48,8 @@ impl Route {
         let query = Query::parse(head.uri.query().unwrap_or_default())?;
         let level = level(&target);
         let verb = verb(&head.method).ok_or_else(|| method_not_allowed(&head.method, level))?;
-        let copies = has_copy_source(head, &query);
-        let kind = find(verb, level, &query, copies, &head.method)?;
+        let is_copy = has_copy_source(head, &query);
+        let kind = find(verb, level, &query, is_copy, &head.method)?;
         if let Some(name) = names::unsupported_parameter(head, verb, level, &query) {
             return Err(not_implemented(name));
         }
@@ -118,7 +118,7 @@ fn find(
     verb: Verb,
     level: Level,
     query: &Query,
-    copies: bool,
+    is_copy: bool,
     method: &Method,
 ) -> Result<OperationKind, S3Error> {
     let subresources: Vec<&str> = query
@@ -130,7 +130,7 @@ fn find(
         entry.verb == verb
             && entry.level == level
             // A copy source matters only for a PUT of an object, and is ignored elsewhere.
-            && (entry.copies == copies || verb != Verb::Put || level != Level::Object)
+            && (entry.copies == is_copy || verb != Verb::Put || level != Level::Object)
             && entry.words.iter().all(|word| query.has(word))
             && subresources.iter().all(|word| entry.words.contains(word) || entry.optional.contains(word))
     };

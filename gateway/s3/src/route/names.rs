@@ -57,7 +57,7 @@ pub(super) fn unsupported_parameter<'q>(
     let is_upload = level == Level::Object && matches!(verb, Verb::Put | Verb::Post);
     let is_version_2 = query.has("AWSAccessKeyId");
     let is_version_4_link = query.has("X-Amz-Signature") && !is_version_2;
-    let understood = |name: &str, value: &str| {
+    let is_allowed = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
         // `x-holdfast-as-of` works only as a header. If it were ignored here, the client would
         // mistake the bucket's current state for the past state that it requested.
@@ -92,6 +92,6 @@ pub(super) fn unsupported_parameter<'q>(
     };
     let mut names = query.iter();
     names
-        .find(|(name, value)| !understood(name, value))
+        .find(|(name, value)| !is_allowed(name, value))
         .map(|(name, _)| name)
 }

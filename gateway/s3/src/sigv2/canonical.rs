@@ -182,7 +182,7 @@ fn parameters(query: &Query) -> Result<Vec<Parameter<'_>>, AuthError> {
     // have been joined. A value that ends inside quotes and is followed by another parameter may
     // have been split. Refuse both.
     let joined = parameters.iter().find(|it| hides_parameter(it.value));
-    let mut followed = parameters.iter().rev().skip(1);
+    let mut all_but_last = parameters.iter().rev().skip(1);
     // The split of an unquoted file name can't be detected. So refuse an unquoted name in a URL
     // that also has `versionId`, which could have been split off the name to read another version.
     let has_version = parameters
@@ -191,7 +191,7 @@ fn parameters(query: &Query) -> Result<Vec<Parameter<'_>>, AuthError> {
     let may_be_split = |it: &&Parameter<'_>| {
         ends_inside_quotes(it.value) || has_version && has_unquoted_file_name(it.value)
     };
-    if let Some(parameter) = joined.or_else(|| followed.find(may_be_split)) {
+    if let Some(parameter) = joined.or_else(|| all_but_last.find(may_be_split)) {
         return Err(malformed(format!(
             "The value of {} is ambiguous in Signature Version 2. Please use AWS4-HMAC-SHA256.",
             parameter.name

@@ -90,7 +90,7 @@ pub(super) fn verify(
     let date_line = claim.check_time(&head.headers, now_ms)?;
     let request = SignedRequest::of(head, &query, addressing, date_line)?;
     let payload = Payload::unsigned(&head.headers)?.mode;
-    let credential = known(claim.access_key, credential)?;
+    let credential = require_credential(claim.access_key, credential)?;
     let is_signed = |text: &[u8]| is_signature_of(text, claim.signature, credential);
     if !request.matches(is_signed) {
         return Err(match request.unsigned_parameter(is_signed) {
@@ -117,7 +117,7 @@ pub(super) fn verify_policy(
     signature: &str,
     credential: Option<&Credential>,
 ) -> Result<Arc<Identity>, AuthError> {
-    let credential = known(access_key, credential)?;
+    let credential = require_credential(access_key, credential)?;
     if !is_signature_of(policy.as_bytes(), signature, credential) {
         return Err(mismatch(access_key, Vec::new()));
     }
@@ -139,7 +139,7 @@ fn query_of(head: &Parts) -> Result<Query, AuthError> {
         .map_err(|_| malformed("The query is not valid UTF-8."))
 }
 
-fn known<'c>(
+fn require_credential<'c>(
     access_key: &str,
     credential: Option<&'c Credential>,
 ) -> Result<&'c Credential, AuthError> {

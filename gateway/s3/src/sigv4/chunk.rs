@@ -49,10 +49,10 @@ impl ChunkSigner {
     }
 
     fn advance(&mut self, to_sign: &str, signature: &str) -> bool {
-        let good = self.context.key.verify(to_sign, signature);
-        if good {
+        let is_valid = self.context.key.verify(to_sign, signature);
+        if is_valid {
             signature.clone_into(&mut self.previous);
         }
-        good
+        is_valid
     }
 }

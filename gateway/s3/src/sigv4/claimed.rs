@@ -12,7 +12,7 @@ use crate::sigv2;
 /// A request with a malformed signature is refused, and is never treated as anonymous.
 pub fn is_signed(head: &Parts) -> bool {
     head.headers.contains_key(AUTHORIZATION)
-        || query::claims(&decode_query(head.uri.query().unwrap_or_default()))
+        || query::has_signature_parameter(&decode_query(head.uri.query().unwrap_or_default()))
 }
 
 /// Returns the access key that the request names, in either signature version.

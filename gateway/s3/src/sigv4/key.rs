@@ -29,8 +29,8 @@ impl SigningKey {
 
     /// Returns whether `signature` is valid for `string_to_sign`. Compares in constant time.
     pub fn verify(&self, string_to_sign: &str, signature: &str) -> bool {
-        let own = hex_digits(hmac_sha256(&self.0, string_to_sign));
-        own[..].ct_eq(signature.as_bytes()).into()
+        let expected = hex_digits(hmac_sha256(&self.0, string_to_sign));
+        expected[..].ct_eq(signature.as_bytes()).into()
     }
 }
 

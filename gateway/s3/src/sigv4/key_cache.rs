@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_follows_the_secret_and_the_scope() {
+    fn key_is_derived_again_when_secret_or_scope_changes() {
         for (secret, day) in [("old", "1"), ("old", "1"), ("new", "1"), ("new", "2")] {
             let scope = CredentialScope {
                 day: day.to_owned(),

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_aws_defines_is_a_mode() {
+    fn only_modes_defined_by_aws_are_parsed() {
         let hash = "44ce7dd67c959e0d3524ffac1771dfbba87d2b6b4b4e99e42034a8b803f8b072";
         assert_matches!(PayloadMode::parse(hash), Ok(PayloadMode::Signed(_)));
         assert!(

@@ -19,7 +19,7 @@ pub(super) struct Presigned {
 pub(super) type Parameters = [(Vec<u8>, Vec<u8>)];
 
 /// Returns whether the query has a signature parameter of either version.
-pub(super) fn claims(parameters: &Parameters) -> bool {
+pub(super) fn has_signature_parameter(parameters: &Parameters) -> bool {
     let names: [&[u8]; 5] = [
         b"X-Amz-Algorithm",
         b"X-Amz-Credential",

@@ -6,7 +6,7 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
-const BASIC: &[BorrowedFormatItem<'_>] =
+const ISO_8601_BASIC: &[BorrowedFormatItem<'_>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
 const RFC_7231: &[BorrowedFormatItem<'_>] = format_description!(
     "[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT"
@@ -23,7 +23,7 @@ impl AmzDate {
         if text.len() != 16 {
             return None;
         }
-        PrimitiveDateTime::parse(text, BASIC)
+        PrimitiveDateTime::parse(text, ISO_8601_BASIC)
             .ok()
             .map(|at| Self(at.assume_utc()))
     }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_date_is_no_date() {
+    fn invalid_dates_are_rejected() {
         for text in [
             "",
             "20130524",

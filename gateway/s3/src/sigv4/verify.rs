@@ -188,7 +188,7 @@ impl Verifier {
         regions: &[&str],
     ) -> Result<Unverified, AuthError> {
         let in_header = head.headers.contains_key(AUTHORIZATION);
-        match (in_header, query::claims(parameters)) {
+        match (in_header, query::has_signature_parameter(parameters)) {
             (false, false) => Err(AuthError::Anonymous),
             (true, true) => Err(AuthError::SeveralMechanisms),
             (true, false) => self.parse_header(head, regions),
@@ -274,9 +274,9 @@ impl Verifier {
             });
         }
         // MariaDB's S3 engine signs for the empty region unless it is given one.
-        let is_ours =
+        let is_accepted_region =
             self.any_region || scope.region.is_empty() || regions.contains(&scope.region.as_str());
-        if !is_ours && self.also_for.as_ref() != Some(&scope.region) {
+        if !is_accepted_region && self.also_for.as_ref() != Some(&scope.region) {
             return Err(ScopeMismatch {
                 reason: format!(
                     "the region '{}' is wrong; expecting '{}'",
@@ -420,7 +420,7 @@ impl Unverified {
         };
         let canonical = canonical_with(&head.headers, Tabs::Kept);
         let text = string_to_sign(date, &scope, &canonical);
-        let is_signed_otherwise = || {
+        let matches_a_header_variant = || {
             let is_signed = |headers: &HeaderMap, tabs| {
                 let text = string_to_sign(date, &scope, &canonical_with(headers, tabs));
                 key.verify(&text, &signature)
@@ -430,7 +430,7 @@ impl Unverified {
                 .iter()
                 .any(|it| is_signed(it, Tabs::Kept) || has_tabs && is_signed(it, Tabs::Folded))
         };
-        if !key.verify(&text, &signature) && !is_signed_otherwise() {
+        if !key.verify(&text, &signature) && !matches_a_header_variant() {
             let signed = vec![
                 ("StringToSign", text),
                 ("CanonicalRequest", redact::canonical_request(&canonical)),

@@ -141,7 +141,7 @@ async fn error_document(
     for name in [ETAG, LAST_MODIFIED, ACCEPT_RANGES] {
         response.headers_mut().remove(name);
     }
-    page::name_error(response.headers_mut(), &error);
+    page::insert_error_headers(response.headers_mut(), &error);
     Ok(response)
 }
 

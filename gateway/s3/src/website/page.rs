@@ -27,7 +27,7 @@ pub fn error_page(error: &S3Error, method: &Method, request_id: &str) -> Respons
         HeaderValue::from_static("text/html; charset=utf-8"),
     );
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    name_error(headers, error);
+    insert_error_headers(headers, error);
     if method != Method::HEAD {
         *response.body_mut() = full(html(error, request_id));
     }
@@ -36,7 +36,7 @@ pub fn error_page(error: &S3Error, method: &Method, request_id: &str) -> Respons
 
 /// Adds AWS's headers that name the error, which a custom document or a HEAD response would
 /// otherwise not show.
-pub(super) fn name_error(headers: &mut HeaderMap, error: &S3Error) {
+pub(super) fn insert_error_headers(headers: &mut HeaderMap, error: &S3Error) {
     headers.insert(
         "x-amz-error-code",
         HeaderValue::from_static(error.code().as_str()),

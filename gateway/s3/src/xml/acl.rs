@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_can_be_put_back() {
+    fn response_document_parses_as_a_request() {
         let listed = [
             ListedGrantee::Group("http://group"),
             ListedGrantee::Account(Owner::default()),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_grant_is_named() {
+    fn error_names_the_malformed_grant_element() {
         for (grantee, permission, element) in [
             ("<ID>a</ID>", "ALL", "Permission"),
             ("", "READ", "Grantee"),

@@ -60,7 +60,7 @@ impl FromRequest for PutPublicAccessBlockInput {
 /// `MalformedXML`.
 pub fn public_access_block(body: &[u8]) -> Result<PublicAccessBlock, S3Error> {
     let mut root = Element::parse(body, "PublicAccessBlockConfiguration")?;
-    let mut switch = |name| {
+    let mut take_bool = |name| {
         let value = root.take_parsed(name, "true or false", |text| match text {
             "true" | "TRUE" | "True" | "1" => Some(true),
             "false" | "FALSE" | "False" | "0" => Some(false),
@@ -69,10 +69,10 @@ pub fn public_access_block(body: &[u8]) -> Result<PublicAccessBlock, S3Error> {
         value.map(Option::unwrap_or_default)
     };
     let block = PublicAccessBlock {
-        block_public_acls: switch("BlockPublicAcls")?,
-        ignore_public_acls: switch("IgnorePublicAcls")?,
-        block_public_policy: switch("BlockPublicPolicy")?,
-        restrict_public_buckets: switch("RestrictPublicBuckets")?,
+        block_public_acls: take_bool("BlockPublicAcls")?,
+        ignore_public_acls: take_bool("IgnorePublicAcls")?,
+        block_public_policy: take_bool("BlockPublicPolicy")?,
+        restrict_public_buckets: take_bool("RestrictPublicBuckets")?,
     };
     root.finish()?;
     Ok(block)
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_switch_is_set_singly_and_an_omitted_one_is_off() {
+    fn each_setting_is_independent_and_defaults_to_false() {
         for name in [
             "BlockPublicAcls",
             "IgnorePublicAcls",

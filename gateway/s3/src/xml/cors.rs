@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rules_are_rejected() {
         let of = |inner: &str| {
             let begin = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>";
             let document = format!("{begin}{inner}</CORSRule></CORSConfiguration>");

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_is_got() {
+    fn configuration_round_trips() {
         for by_default in [true, false] {
             for bucket_key in [true, false] {
                 for blocked in [
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_kept_is_refused() {
+    fn invalid_and_unsupported_rules_are_rejected() {
         let algorithm = |text: &str| by_default(&format!("<SSEAlgorithm>{text}</SSEAlgorithm>"));
         assert!(read(&algorithm("AES256")).unwrap().by_default);
         let with_key = "<SSEAlgorithm>AES256</SSEAlgorithm><KMSMasterKeyID>k</KMSMasterKeyID>";

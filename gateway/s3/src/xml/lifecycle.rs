@@ -63,8 +63,8 @@ fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
         }
     };
     let current = element.take_all("Transition").into_iter().map(transition);
-    let old = element.take_all("NoncurrentVersionTransition").into_iter();
-    let transitions = current.chain(old.map(noncurrent_transition));
+    let noncurrent_elements = element.take_all("NoncurrentVersionTransition").into_iter();
+    let transitions = current.chain(noncurrent_elements.map(noncurrent_transition));
     let expiration = element.take("Expiration")?.map(expires).transpose()?;
     let (expiration, has_marker_false) = expiration.unwrap_or_default();
     let rule = LifecycleRule {
@@ -89,10 +89,10 @@ fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
 
 pub(super) fn scope(mut element: Element) -> Result<LifecycleScope, S3Error> {
     let and = element.take("And")?;
-    let own = filter(&mut element)?;
-    match (and, own.conditions()) {
+    let direct_conditions = filter(&mut element)?;
+    match (and, direct_conditions.conditions()) {
         (None, 0) => Ok(LifecycleScope::All),
-        (None, 1) => Ok(LifecycleScope::One(own)),
+        (None, 1) => Ok(LifecycleScope::One(direct_conditions)),
         (Some(mut and), 0) => {
             let conditions = filter(&mut and)?;
             if conditions.conditions() == 0 {
@@ -126,15 +126,15 @@ fn tag(mut element: Element) -> Result<(String, String), S3Error> {
     Ok(pair)
 }
 
-/// Reads a size in bytes, which must be at least `least` and below 2^63.
-fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3Error> {
+/// Reads a size in bytes, which must be at least `min` and below 2^63.
+fn size(element: &mut Element, name: &str, min: u64) -> Result<Option<u64>, S3Error> {
     let Some(text) = element.take_text(name)? else {
         return Ok(None);
     };
     let size = text.trim().parse();
     let size = size.map_err(|_| element.invalid_value(name, &text, "a number of bytes"))?;
-    if !(least..=i64::MAX.cast_unsigned()).contains(&size) {
-        let message = format!("'{name}' should be between {least} and {}", i64::MAX);
+    if !(min..=i64::MAX.cast_unsigned()).contains(&size) {
+        let message = format!("'{name}' should be between {min} and {}", i64::MAX);
         return Err(S3Error::invalid_argument(message, name, &text));
     }
     Ok(Some(size))
@@ -197,7 +197,7 @@ fn noncurrent(mut element: Element) -> Result<NoncurrentVersionExpiration, S3Err
 }
 
 fn transition(mut element: Element) -> Result<LifecycleTransition, S3Error> {
-    let days = days_from(0, &mut element, "Days", "Transition")?;
+    let days = days_at_least(0, &mut element, "Days", "Transition")?;
     let date = date(&mut element)?;
     let storage_class = storage_class(&mut element)?;
     element.finish()?;
@@ -213,7 +213,7 @@ fn transition(mut element: Element) -> Result<LifecycleTransition, S3Error> {
 }
 
 fn noncurrent_transition(mut element: Element) -> Result<LifecycleTransition, S3Error> {
-    let days = days_from(
+    let days = days_at_least(
         0,
         &mut element,
         "NoncurrentDays",
@@ -239,14 +239,14 @@ fn storage_class(element: &mut Element) -> Result<String, S3Error> {
 }
 
 fn newer(element: &mut Element) -> Result<Option<u32>, S3Error> {
-    let (name, most) = ("NewerNoncurrentVersions", LifecycleConfiguration::MAX_NEWER);
+    let (name, max) = ("NewerNoncurrentVersions", LifecycleConfiguration::MAX_NEWER);
     let Some(count) = integer(element, name)? else {
         return Ok(None);
     };
     match u32::try_from(count) {
-        Ok(count @ 1..) if count <= most => Ok(Some(count)),
+        Ok(count @ 1..) if count <= max => Ok(Some(count)),
         _ => {
-            let message = format!("'{name}' must be between 1 and {most}");
+            let message = format!("'{name}' must be between 1 and {max}");
             Err(S3Error::invalid_argument(message, name, &count.to_string()))
         }
     }
@@ -260,11 +260,11 @@ fn abort(mut element: Element) -> Result<u32, S3Error> {
 }
 
 fn days(element: &mut Element, name: &str, action: &str) -> Result<Option<u32>, S3Error> {
-    days_from(1, element, name, action)
+    days_at_least(1, element, name, action)
 }
 
-fn days_from(
-    least: i32,
+fn days_at_least(
+    min: i32,
     element: &mut Element,
     name: &str,
     action: &str,
@@ -272,14 +272,10 @@ fn days_from(
     let Some(days) = integer(element, name)? else {
         return Ok(None);
     };
-    match i32::try_from(days).ok().filter(|days| *days >= least) {
+    match i32::try_from(days).ok().filter(|days| *days >= min) {
         Some(days) => Ok(Some(days.cast_unsigned())),
         None => {
-            let kind = if least == 0 {
-                "nonnegative"
-            } else {
-                "positive"
-            };
+            let kind = if min == 0 { "nonnegative" } else { "positive" };
             let message = format!("'{name}' for {action} action must be a {kind} integer");
             Err(S3Error::invalid_argument(message, name, &days.to_string()))
         }

@@ -18,16 +18,16 @@ const OBJECT_BYTES: usize = 384;
 
 /// The encoding of the names on one page.
 #[derive(Clone, Copy)]
-pub(super) struct Names(pub(super) Encoding);
+pub(super) struct NameEncoding(pub(super) Encoding);
 
-impl Names {
+impl NameEncoding {
     fn for_page<'n>(filter: &ListFilter, mut names: impl Iterator<Item = &'n str>) -> Self {
-        let mut of_filter = [
+        let mut filter_names = [
             filter.prefix.as_str(),
             filter.delimiter.as_deref().unwrap_or(""),
         ]
         .into_iter();
-        let fit = names.all(fits_xml) && of_filter.all(fits_xml);
+        let fit = names.all(fits_xml) && filter_names.all(fits_xml);
         Self(if fit { filter.encoding } else { Encoding::Url })
     }
 
@@ -87,8 +87,8 @@ fn class(xml: &mut XmlWriter, class: &StorageClass, is_restored: bool) {
 
 fn checksum(xml: &mut XmlWriter, checksum: Option<(ChecksumAlgorithm, ChecksumType)>) {
     if let Some((algorithm, kind)) = checksum {
-        xml.word("ChecksumAlgorithm", algorithm.as_str());
-        xml.word("ChecksumType", kind.as_str());
+        xml.unescaped_leaf("ChecksumAlgorithm", algorithm.as_str());
+        xml.unescaped_leaf("ChecksumType", kind.as_str());
     }
 }
 
@@ -102,19 +102,19 @@ pub(super) fn owner_element(xml: &mut XmlWriter, element: &str, owner: &Owner) {
 fn all_names<'n>(
     objects: &'n [ObjectEntry],
     prefixes: &'n [String],
-    more: impl IntoIterator<Item = &'n str>,
+    markers: impl IntoIterator<Item = &'n str>,
 ) -> impl Iterator<Item = &'n str> {
     objects
         .iter()
         .map(|object| object.key.as_str())
         .chain(prefixes.iter().map(String::as_str))
-        .chain(more)
+        .chain(markers)
 }
 
 /// The response of ListObjects.
 pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> String {
     let filter = &input.filter;
-    let names = Names::for_page(
+    let names = NameEncoding::for_page(
         filter,
         all_names(
             &output.objects,
@@ -148,7 +148,7 @@ pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> Str
 /// The response of ListObjectsV2.
 pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output) -> String {
     let filter = &input.filter;
-    let names = Names::for_page(
+    let names = NameEncoding::for_page(
         filter,
         all_names(
             &output.objects,
@@ -189,7 +189,7 @@ pub fn list_object_versions(
     let filter = &input.filter;
     let keys = output.versions.iter().map(|version| version.key.as_str());
     let prefixes = output.common_prefixes.iter().map(String::as_str);
-    let names = Names::for_page(
+    let names = NameEncoding::for_page(
         filter,
         keys.chain(prefixes).chain([input.key_marker.as_str()]),
     );
@@ -220,7 +220,7 @@ pub fn list_object_versions(
     })
 }
 
-fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, bucket_owner: &Owner) {
+fn version(xml: &mut XmlWriter, names: NameEncoding, entry: &VersionEntry, bucket_owner: &Owner) {
     let element = match entry.kind {
         VersionKind::Object { .. } => "Version",
         VersionKind::DeleteMarker => "DeleteMarker",
@@ -264,7 +264,7 @@ pub fn list_multipart_uploads(
     let filter = &input.filter;
     let keys = output.uploads.iter().map(|upload| upload.key.as_str());
     let prefixes = output.common_prefixes.iter().map(String::as_str);
-    let names = Names::for_page(
+    let names = NameEncoding::for_page(
         filter,
         keys.chain(prefixes).chain([input.key_marker.as_str()]),
     );
@@ -302,7 +302,7 @@ pub fn list_multipart_uploads(
     })
 }
 
-fn upload(xml: &mut XmlWriter, names: Names, entry: &UploadEntry) {
+fn upload(xml: &mut XmlWriter, names: NameEncoding, entry: &UploadEntry) {
     xml.element("Upload", |xml| {
         names.leaf(xml, "Key", entry.key.as_str());
         xml.leaf("UploadId", entry.upload_id.as_str());

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rules_are_rejected() {
         let of = |inner: &str| {
             let document = format!(
                 "{HEAD}<QueueConfiguration><Queue>arn:holdfast:sqs::h:webhook</Queue>{inner}\

@@ -47,14 +47,13 @@ fn default_retention(mut rule: Element) -> Result<DefaultRetention, S3Error> {
     Ok(DefaultRetention { mode, period })
 }
 
-/// Validates that a retention period is from 1 to `most`.
-fn period(element: &'static str, number: i64, most: u32) -> Result<u32, S3Error> {
+/// Validates that a retention period is from 1 to `max`.
+fn period(element: &'static str, number: i64, max: u32) -> Result<u32, S3Error> {
     u32::try_from(number)
         .ok()
-        .filter(|number| (1..=most).contains(number))
+        .filter(|number| (1..=max).contains(number))
         .ok_or_else(|| {
-            let message =
-                format!("The retention {element} must be a positive integer up to {most}");
+            let message = format!("The retention {element} must be a positive integer up to {max}");
             S3Error::message(ErrorCode::InvalidRetentionPeriod, message)
                 .with(element, number.to_string())
         })
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn documents_round_trip() {
         for configuration in [
             ObjectLockConfiguration { default: None },
             default(RetentionMode::Governance, RetentionPeriod::Days(36_500)),
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_documents_get_the_right_error_code() {
         let configured = |rule: &str| {
             let document = format!(
                 "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\

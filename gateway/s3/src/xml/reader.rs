@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_of_all_honest_forms_are_read() {
+    fn well_formed_documents_are_parsed() {
         for (document, text) in [
             ("<A><B>x</B></A>", "x"),
             (
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_malformed() {
+    fn malformed_documents_are_rejected() {
         let deep = format!("{}{}", "<A>".repeat(21), "</A>".repeat(21));
         let deeper = "<A>".repeat(100_000);
         let wide = format!("<A>{}<B>x</B></A>", "<C/>".repeat(MAX_ELEMENTS));

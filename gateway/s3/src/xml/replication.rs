@@ -68,14 +68,14 @@ fn configuration(bucket: BucketName, body: &[u8]) -> Result<PutBucketReplication
         .iter()
         .map(|element| rule(element.clone(), &bucket));
     let mut rules = rules.collect::<Result<Vec<_>, _>>()?;
-    let mut seen = BTreeSet::new();
-    if let Some(twice) = rules
+    let mut priorities = BTreeSet::new();
+    if let Some(duplicate) = rules
         .iter()
         .filter_map(|it| it.priority)
-        .find(|it| !seen.insert(*it))
+        .find(|it| !priorities.insert(*it))
     {
         return Err(S3Error::invalid_request(format!(
-            "Found duplicate priority {twice}."
+            "Found duplicate priority {duplicate}."
         )));
     }
     rules.sort_by_key(|it| Reverse(it.priority));
@@ -158,21 +158,21 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<ParsedRule, S3Error
         .map(|text| number("Priority", &text, 0))
         .transpose()?;
     let (prefix, tags) = selection(&mut element)?;
-    let existing_objects = switch(&mut element, "ExistingObjectReplication")?;
-    let deletes = optional_switch(&mut element, "DeleteMarkerReplication")?;
-    let (keeps_deleted, deletes) = (deletes == Some(false), deletes == Some(true));
+    let existing_objects = take_is_enabled(&mut element, "ExistingObjectReplication")?;
+    let deletes = take_optional_is_enabled(&mut element, "DeleteMarkerReplication")?;
+    let (disables_deletes, deletes) = (deletes == Some(false), deletes == Some(true));
     let (mut modifies_replicas, mut sends_kms) = (false, None);
     if let Some(mut criteria) = element.take("SourceSelectionCriteria")? {
         if let Some(mut kms) = criteria.take("SseKmsEncryptedObjects")? {
             sends_kms = Some(status(&mut kms)?);
             kms.finish()?;
         }
-        modifies_replicas = switch(&mut criteria, "ReplicaModifications")?;
+        modifies_replicas = take_is_enabled(&mut criteria, "ReplicaModifications")?;
         criteria.finish()?;
     }
-    let to = element.require("Destination")?;
+    let destination_element = element.require("Destination")?;
     element.finish()?;
-    let (target, rule) = destination(to, bucket)?;
+    let (target, rule) = destination(destination_element, bucket)?;
     if let RuleTarget::Bucket(_) = target {
         if modifies_replicas {
             let message = "Changes to the tags and the lock of a replica are not sent back: disable ReplicaModifications.";
@@ -183,7 +183,7 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<ParsedRule, S3Error
                 "A delete marker has no tags: a rule that filters by tags can't enable DeleteMarkerReplication.",
             ));
         }
-    } else if keeps_deleted && is_enabled {
+    } else if disables_deletes && is_enabled {
         let message = "A delete applies to all regions of a bucket: enable DeleteMarkerReplication, or leave it out. \
                        To keep deleted objects, use versioning, object lock or snapshots, or replicate to another bucket.";
         return Err(S3Error::not_implemented(message).with("Element", "DeleteMarkerReplication"));
@@ -279,18 +279,18 @@ fn destination(
         metrics.take("EventThreshold")?.map(minutes).transpose()?;
         metrics.finish()?;
     }
-    let mut objective = None;
+    let mut objective_minutes = None;
     if let Some(mut time) = element.take("ReplicationTime")? {
         let minutes = time.take("Time")?.map(minutes).transpose()?;
         if status(&mut time)? {
-            objective = Some(minutes.ok_or_else(|| time.missing("Time"))?);
+            objective_minutes = Some(minutes.ok_or_else(|| time.missing("Time"))?);
         }
         time.finish()?;
     }
     element.finish()?;
     let rule = LinkRule {
         class: class.map(|it| it.as_str().to_owned()),
-        objective_seconds: objective.map(|minutes| u64::from(minutes) * 60),
+        objective_seconds: objective_minutes.map(|minutes| u64::from(minutes) * 60),
         ..LinkRule::default()
     };
     Ok((target, rule))
@@ -345,11 +345,11 @@ fn parse_destination_arn(arn: &str, bucket: &BucketName) -> Result<RuleTarget, S
 }
 
 /// Returns whether an optional child that has only a `Status` is enabled.
-fn switch(parent: &mut Element, name: &str) -> Result<bool, S3Error> {
-    Ok(optional_switch(parent, name)?.unwrap_or(false))
+fn take_is_enabled(parent: &mut Element, name: &str) -> Result<bool, S3Error> {
+    Ok(take_optional_is_enabled(parent, name)?.unwrap_or(false))
 }
 
-fn optional_switch(parent: &mut Element, name: &str) -> Result<Option<bool>, S3Error> {
+fn take_optional_is_enabled(parent: &mut Element, name: &str) -> Result<Option<bool>, S3Error> {
     let Some(mut element) = parent.take(name)? else {
         return Ok(None);
     };
@@ -376,10 +376,10 @@ fn minutes(mut element: Element) -> Result<u32, S3Error> {
     number("Minutes", &text, 1)
 }
 
-fn number(name: &str, text: &str, least: i32) -> Result<u32, S3Error> {
-    let number = text.trim().parse::<i32>().ok().filter(|it| *it >= least);
+fn number(name: &str, text: &str, min: i32) -> Result<u32, S3Error> {
+    let number = text.trim().parse::<i32>().ok().filter(|it| *it >= min);
     number.map(i32::cast_unsigned).ok_or_else(|| {
-        let message = format!("{name} must be between {least} and {}.", i32::MAX);
+        let message = format!("{name} must be between {min} and {}.", i32::MAX);
         S3Error::invalid_argument(message, name, text)
     })
 }

@@ -5,7 +5,7 @@ use holdfast_model::history::point::Point;
 use holdfast_model::history::snapshot::Snapshot;
 use holdfast_model::timestamp::Timestamp;
 
-use super::listing::Names;
+use super::listing::NameEncoding;
 use super::writer::XmlWriter;
 use crate::encode::{fits_xml, token};
 use crate::name::BucketName;
@@ -40,7 +40,7 @@ pub fn list_snapshots(input: &ListSnapshotsInput, page: &ListSnapshotsOutput) ->
 pub fn list_changes(input: &ListChangesInput, page: &ListChangesOutput) -> String {
     let fits = |it: &Change| fits_xml(&String::from_utf8_lossy(&it.key));
     let all_fit = page.changes.iter().all(fits);
-    let names = Names(if all_fit {
+    let names = NameEncoding(if all_fit {
         input.encoding
     } else {
         Encoding::Url
@@ -74,7 +74,7 @@ fn snapshot(xml: &mut XmlWriter, bucket: &BucketName, snapshot: &Snapshot) {
     }
 }
 
-fn change(xml: &mut XmlWriter, names: Names, change: &Change) {
+fn change(xml: &mut XmlWriter, names: NameEncoding, change: &Change) {
     names.leaf(xml, "Key", &String::from_utf8_lossy(&change.key));
     xml.leaf("Event", event_name(change.event));
     xml.leaf("Kind", kind_name(change.kind));

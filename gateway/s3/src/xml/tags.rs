@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_tagging_is_malformed() {
+    fn invalid_documents_are_rejected() {
         for document in [
             "",
             "<Tagging><TagSet/><TagSet/></Tagging>",

@@ -63,7 +63,7 @@ fn redirect_all(mut element: Element) -> Result<WebsiteConfiguration, S3Error> {
 }
 
 fn index_suffix(mut element: Element) -> Result<String, S3Error> {
-    let suffix = key_text(element.require_text("Suffix")?)?;
+    let suffix = reject_control_characters(element.require_text("Suffix")?)?;
     element.finish()?;
     if suffix.contains('/') || ObjectKey::parse(&suffix).is_err() {
         let message =
@@ -74,7 +74,7 @@ fn index_suffix(mut element: Element) -> Result<String, S3Error> {
 }
 
 fn error_key(mut element: Element) -> Result<String, S3Error> {
-    let key = key_text(element.require_text("Key")?)?;
+    let key = reject_control_characters(element.require_text("Key")?)?;
     element.finish()?;
     if ObjectKey::parse(&key).is_err() {
         let message = "The ErrorDocument Key is not well formed";
@@ -84,7 +84,7 @@ fn error_key(mut element: Element) -> Result<String, S3Error> {
 }
 
 /// Refuses control characters, which GetBucketWebsite could not return.
-fn key_text(text: String) -> Result<String, S3Error> {
+fn reject_control_characters(text: String) -> Result<String, S3Error> {
     if fits_xml(&text) {
         return Ok(text);
     }
@@ -112,7 +112,7 @@ fn routing_rule(mut element: Element) -> Result<RoutingRule, S3Error> {
     if let Some(mut condition) = element.take("Condition")? {
         rule.key_prefix = condition
             .take_text("KeyPrefixEquals")?
-            .map(key_text)
+            .map(reject_control_characters)
             .transpose()?;
         let is_error = |status: &u16| (400..600).contains(status);
         rule.error_status = status(&mut condition, ERROR_STATUS, is_error, "4XX and 5XX")?;
@@ -132,11 +132,11 @@ fn routing_rule(mut element: Element) -> Result<RoutingRule, S3Error> {
 fn redirect(mut element: Element) -> Result<RoutingRule, S3Error> {
     let prefix = element
         .take_text("ReplaceKeyPrefixWith")?
-        .map(key_text)
+        .map(reject_control_characters)
         .transpose()?;
     let key = element
         .take_text("ReplaceKeyWith")?
-        .map(key_text)
+        .map(reject_control_characters)
         .transpose()?;
     if prefix.is_some() && key.is_some() {
         return Err(S3Error::invalid_request(

@@ -104,12 +104,12 @@ impl XmlWriter {
     #[inline]
     pub fn time(&mut self, name: &str, time: Timestamp) {
         let text = Timestamp::from_ms(time.as_seconds() * 1000).iso8601_bytes();
-        self.word(name, str::from_utf8(&text).unwrap_or_default());
+        self.unescaped_leaf(name, str::from_utf8(&text).unwrap_or_default());
     }
 
     /// Writes an element without escaping. The text must not be empty or contain markup.
     #[inline(always)]
-    pub(super) fn word(&mut self, name: &str, text: &str) {
+    pub(super) fn unescaped_leaf(&mut self, name: &str, text: &str) {
         self.put(&["<", name, ">", text, "</", name, ">"]);
     }
 
@@ -153,7 +153,9 @@ impl XmlWriter {
                 '>' => self.text.push_str("&gt;"),
                 '"' => self.text.push_str("&quot;"),
                 '\r' => self.text.push_str("&#13;"),
-                odd if is_forbidden_in_xml(odd) => self.text.push(char::REPLACEMENT_CHARACTER),
+                forbidden if is_forbidden_in_xml(forbidden) => {
+                    self.text.push(char::REPLACEMENT_CHARACTER)
+                }
                 plain => self.text.push(plain),
             }
         }

@@ -181,19 +181,34 @@ mod tests {
 
     #[test]
     fn ownership_and_the_canned_acl_decide_the_owner() {
-        let (host, guest) = (Account::first(), guest());
+        let (bucket_owner, guest) = (Account::first(), guest());
         let disabled = Err(ErrorCode::AccessControlListNotSupported);
-        let gift = "bucket-owner-full-control";
+        let full_control = "bucket-owner-full-control";
         for (ownership, writer, acl, expected) in [
-            (BucketOwnerEnforced, Some(&host), "private", Ok(None)),
-            (BucketOwnerEnforced, Some(&host), "public-read", disabled),
+            (
+                BucketOwnerEnforced,
+                Some(&bucket_owner),
+                "private",
+                Ok(None),
+            ),
+            (
+                BucketOwnerEnforced,
+                Some(&bucket_owner),
+                "public-read",
+                disabled,
+            ),
             (BucketOwnerEnforced, Some(&guest), "", Ok(None)),
-            (BucketOwnerEnforced, Some(&guest), gift, Ok(None)),
+            (BucketOwnerEnforced, Some(&guest), full_control, Ok(None)),
             (BucketOwnerEnforced, Some(&guest), "private", disabled),
-            (BucketOwnerPreferred, Some(&guest), gift, Ok(Some(&host))),
+            (
+                BucketOwnerPreferred,
+                Some(&guest),
+                full_control,
+                Ok(Some(&bucket_owner)),
+            ),
             (BucketOwnerPreferred, Some(&guest), "", Ok(Some(&guest))),
-            (ObjectWriter, Some(&guest), gift, Ok(Some(&guest))),
-            (ObjectWriter, None, "", Ok(Some(&host))),
+            (ObjectWriter, Some(&guest), full_control, Ok(Some(&guest))),
+            (ObjectWriter, None, "", Ok(Some(&bucket_owner))),
         ] {
             let (bucket, requested) = (bucket(ownership), CannedAcl::parse(acl));
             let owner =
@@ -218,10 +233,12 @@ mod tests {
 
     #[test]
     fn only_the_default_access_is_not_stored() {
-        let (bucket, host, guest) = (bucket(ObjectWriter), Account::first(), guest());
-        assert!(stored_object_access(&bucket, &host, Acl::private(&host)).is_none());
+        let (bucket, bucket_owner, guest) = (bucket(ObjectWriter), Account::first(), guest());
+        assert!(
+            stored_object_access(&bucket, &bucket_owner, Acl::private(&bucket_owner)).is_none()
+        );
         assert!(stored_object_access(&bucket, &guest, Acl::private(&guest)).is_some());
-        assert!(stored_object_access(&bucket, &host, Acl { grants: vec![] }).is_some());
+        assert!(stored_object_access(&bucket, &bucket_owner, Acl { grants: vec![] }).is_some());
     }
 
     #[test]
@@ -239,10 +256,15 @@ mod tests {
 
     #[test]
     fn a_new_bucket_is_public_only_if_the_server_allows_it() {
-        let host = Account::first();
+        let bucket_owner = Account::first();
         let create = |canned: CannedAcl, requested, default| {
-            new_bucket(host.id, canned.acl(&host, &host), requested, default)
-                .map_err(|error| error.code())
+            new_bucket(
+                bucket_owner.id,
+                canned.acl(&bucket_owner, &bucket_owner),
+                requested,
+                default,
+            )
+            .map_err(|error| error.code())
         };
         let public = CannedAcl::PublicRead;
         assert_eq!(

@@ -80,8 +80,8 @@ impl Handler {
     ) -> Result<PolicyWarnings, S3Error> {
         let mut warnings = self.check_transition_classes(&input).await?;
         let rules = input.configuration.rules().iter();
-        let of_prefixes = rules.filter_map(|it| prefix_warning(&it.filter().prefix?));
-        warnings.extend(of_prefixes.take(MAX_PREFIX_WARNINGS));
+        let prefix_warnings = rules.filter_map(|it| prefix_warning(&it.filter().prefix?));
+        warnings.extend(prefix_warnings.take(MAX_PREFIX_WARNINGS));
         let bucket = self.bucket_context(&input.bucket).await?;
         let document = Document {
             configuration: input.configuration,

@@ -42,19 +42,21 @@ impl Handler {
             .collect::<Result<_, _>>()?;
         self.authorize_events(&input.bucket, &mut rules).await?;
         let request_id = self.origin.request_id.clone().unwrap_or_default();
-        let test = (!input.skip_destination_validation).then_some(request_id);
-        let missing = self
+        let test_event_request_id = (!input.skip_destination_validation).then_some(request_id);
+        let missing_webhooks = self
             .metadata
-            .set_notifications(input.bucket.as_str(), rules.clone(), test)
+            .set_notifications(input.bucket.as_str(), rules.clone(), test_event_request_id)
             .await
             .map_err(|e| Target::bucket(&input.bucket).error(e))?;
-        let absent = rules.iter().find(|rule| missing.contains(&rule.webhook));
-        match absent {
-            None => Ok(unsent_events(&input)),
+        let invalid_rule = rules
+            .iter()
+            .find(|rule| missing_webhooks.contains(&rule.webhook));
+        match invalid_rule {
+            None => Ok(unsent_event_warnings(&input)),
             Some(rule) => {
                 let kind = kind(rule)?;
                 let reason = format!("The destination {} does not exist", kind.word());
-                Err(unreachable_target(&rule.arn, reason))
+                Err(invalid_destination(&rule.arn, reason))
             }
         }
     }
@@ -88,11 +90,11 @@ impl Handler {
     fn stored(&self, rule: &NotificationRule) -> Result<StoredRule, S3Error> {
         let Some(arn) = TargetArn::parse(&rule.arn, rule.kind) else {
             let reason = "The ARN is not well formed: write arn:holdfast:sqs::NAME:webhook";
-            return Err(unreachable_target(&rule.arn, reason.to_owned()));
+            return Err(invalid_destination(&rule.arn, reason.to_owned()));
         };
         if !arn.region.is_empty() && arn.region != self.region.as_str() {
             let reason = "The destination is in another region than the bucket";
-            return Err(unreachable_target(&rule.arn, reason.to_owned()));
+            return Err(invalid_destination(&rule.arn, reason.to_owned()));
         }
         let id = rule.id.clone();
         Ok(StoredRule {
@@ -127,7 +129,7 @@ fn shown(rule: StoredRule) -> Result<NotificationRule, S3Error> {
 }
 
 /// Returns the error for an invalid destination, with AWS's message and XML elements.
-fn unreachable_target(arn: &str, reason: String) -> S3Error {
+fn invalid_destination(arn: &str, reason: String) -> S3Error {
     let message = "Unable to validate the following destination configurations";
     S3Error::message(ErrorCode::InvalidArgument, message)
         .with("ArgumentName1", arn)
@@ -136,7 +138,7 @@ fn unreachable_target(arn: &str, reason: String) -> S3Error {
 
 /// Warns about events that AWS sends and Holdfast does not. Also logs the warnings, because few
 /// clients show response headers.
-fn unsent_events(input: &PutBucketNotificationConfigurationInput) -> PolicyWarnings {
+fn unsent_event_warnings(input: &PutBucketNotificationConfigurationInput) -> PolicyWarnings {
     let events = input
         .configuration
         .rules()

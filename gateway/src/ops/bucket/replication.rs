@@ -35,9 +35,9 @@ impl Handler {
                 && self.request.facts.unknown_client.is_none())
             .then(|| self.request.client.to_canonical());
         }
-        let added = self.metadata.regions().await.map_err(|e| target.error(e))?;
+        let added_regions = self.metadata.regions().await.map_err(|e| target.error(e))?;
         let mut regions = vec![self.region.clone()];
-        regions.extend(added.into_iter().map(|region| region.name));
+        regions.extend(added_regions.into_iter().map(|region| region.name));
         regions.retain(|region| bucket.admits(region));
         let rules = input
             .rules

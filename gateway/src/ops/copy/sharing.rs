@@ -56,16 +56,20 @@ impl Handler {
         owner: BlobOwner,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
-        let all = || 0..found.version.size;
-        if self.is_protected(plan, found, all(), target).await? {
+        let full_range = || 0..found.version.size;
+        if self.is_protected(plan, found, full_range(), target).await? {
             return Ok(());
         }
-        let weak = self.underprotected(plan, found, all(), target).await?;
-        let blobs = weak.into_iter().map(|it| UnderprotectedBlob {
-            blob: it.blob,
-            region: it.placement.region,
-            owner: owner.clone(),
-        });
+        let underprotected_blobs = self
+            .underprotected(plan, found, full_range(), target)
+            .await?;
+        let blobs = underprotected_blobs
+            .into_iter()
+            .map(|it| UnderprotectedBlob {
+                blob: it.blob,
+                region: it.placement.region,
+                owner: owner.clone(),
+            });
         let queued = self.metadata.queue_underprotected(QueueUnderprotected {
             blobs: blobs.collect(),
             are_owners_stored: false,
@@ -74,8 +78,10 @@ impl Handler {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             sleep(POLL_EVERY).await;
-            let weak = self.underprotected(plan, found, all(), target).await?;
-            if weak.is_empty() {
+            let underprotected_blobs = self
+                .underprotected(plan, found, full_range(), target)
+                .await?;
+            if underprotected_blobs.is_empty() {
                 return Ok(());
             }
         }

@@ -160,7 +160,7 @@ impl Handler {
         if headers.get(&header::ENCRYPTION)? != Some("aws:kms") {
             return Ok(());
         }
-        let named = headers
+        let requested_key = headers
             .get(&header::KMS_KEY_ID)?
             .map(|id| match KmsKeyName::is_default_alias(id) {
                 true => self.kms_key(Some(id)).map(|(_, _, name)| name),
@@ -168,7 +168,7 @@ impl Handler {
             })
             .transpose()?;
         match upload {
-            Some(upload) if named.is_none_or(|it| it.as_str() == upload.key_name) => Ok(()),
+            Some(upload) if requested_key.is_none_or(|it| it.as_str() == upload.key_name) => Ok(()),
             _ => Err(S3Error::invalid_request(
                 "The provided encryption parameters did not match the ones used originally.",
             )),
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_that_keys_are_derived_from_do_not_change() {
+    fn context_json_format_is_stable() {
         let context = BTreeMap::from([
             ("b".into(), "\"\n\u{1}é/".into()),
             ("a".into(), String::new()),

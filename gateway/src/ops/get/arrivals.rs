@@ -23,8 +23,8 @@ const PERIOD_BYTES: u64 = 1 << 20;
 
 /// The state of one read's background lookups.
 pub(super) struct Arrivals {
-    next_time: Instant,
-    next_byte: u64,
+    next_lookup_time: Instant,
+    next_lookup_offset: u64,
     lookup: Option<AbortOnDropHandle<Vec<LocatedSlice>>>,
 }
 
@@ -32,21 +32,23 @@ impl Arrivals {
     /// Creates the state for a read that is at `offset`, and has just looked up where its data is.
     pub(super) fn after(offset: u64) -> Self {
         Self {
-            next_time: Instant::now() + PERIOD,
-            next_byte: offset.saturating_add(PERIOD_BYTES),
+            next_lookup_time: Instant::now() + PERIOD,
+            next_lookup_offset: offset.saturating_add(PERIOD_BYTES),
             lookup: None,
         }
     }
 
     pub(super) fn is_due(&self, offset: u64) -> bool {
-        self.lookup.is_none() && offset >= self.next_byte && Instant::now() >= self.next_time
+        self.lookup.is_none()
+            && offset >= self.next_lookup_offset
+            && Instant::now() >= self.next_lookup_time
     }
 
     /// Starts a lookup of the first slices in `rest`, the range that is still to be read from
     /// another region. `None` ends the lookups, because all remaining data is in this region.
     pub(super) fn look_up(&mut self, metadata: &Metadata, version: Uuid, rest: Option<Range<u64>>) {
         let Some(rest) = rest else {
-            self.next_byte = u64::MAX;
+            self.next_lookup_offset = u64::MAX;
             return;
         };
         let queried = rest.start..rest.end.min(rest.start.saturating_add(SLICE_QUERY_BYTES));

@@ -83,9 +83,12 @@ impl Handler {
                 return Ok(None);
             }
         }
-        let more = found.len() > limit;
+        let is_truncated = found.len() > limit;
         found.truncate(limit);
-        let next = found.last().filter(|_| more).map(|last| last.part_number);
+        let next = found
+            .last()
+            .filter(|_| is_truncated)
+            .map(|last| last.part_number);
         Ok(Some(ObjectPartsPage {
             total,
             parts: found.iter().map(part_entry).collect::<Result<_, _>>()?,

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fragment_is_reported_once_in_a_while() {
+    fn repeated_reports_are_suppressed_until_the_ttl_expires() {
         let clock = Arc::new(ManualClock::new(1_000_000));
         let (reporter, mut writer) =
             DebtReporter::new(Arc::<ManualClock>::clone(&clock), Metrics::new());
@@ -215,24 +215,24 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_reports_and_remembers_nothing_of_them() {
+    fn a_report_dropped_by_a_full_queue_can_be_sent_again() {
         let clock = Arc::new(ManualClock::new(1_000_000));
         let metrics = Metrics::new();
         let (reporter, mut writer) = DebtReporter::new(clock, metrics.clone());
-        let of_blob = |n: usize| FragmentReport {
+        let report_for_blob = |n: usize| FragmentReport {
             fragment: FragmentId {
                 blob: BlobId::from_bytes((n as u128).to_be_bytes()),
                 ..report(0).fragment
             },
             ..report(0)
         };
-        (0..=QUEUE_LEN).for_each(|n| reporter.report(of_blob(n)));
+        (0..=QUEUE_LEN).for_each(|n| reporter.report(report_for_blob(n)));
         assert_eq!(metrics.debts_dropped.get(), 1);
         while writer.queue.try_recv().is_ok() {}
-        reporter.report(of_blob(QUEUE_LEN));
+        reporter.report(report_for_blob(QUEUE_LEN));
         assert_eq!(
             writer.queue.try_recv().unwrap().fragment,
-            of_blob(QUEUE_LEN).fragment
+            report_for_blob(QUEUE_LEN).fragment
         );
     }
 }

@@ -170,10 +170,11 @@ impl Batch {
         if self.plans.is_empty() {
             self.plan_window().await?;
         }
-        let mut left = Some(self.window.bytes);
+        let mut free_bytes = Some(self.window.bytes);
         let fitting = self.plans.iter().take_while(|plan| {
-            left = left.and_then(|left| left.checked_sub(plan.memory_bytes()));
-            left.is_some()
+            free_bytes =
+                free_bytes.and_then(|free_bytes| free_bytes.checked_sub(plan.memory_bytes()));
+            free_bytes.is_some()
         });
         let piece = match fitting.count() {
             0 => self.stream_one().await,

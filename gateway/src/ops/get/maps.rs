@@ -77,8 +77,10 @@ impl SliceMapCache {
     ) -> Result<Option<Arc<SharedMap>>, Failure> {
         let (map, arrived) = (self.entry(version.uid), Instant::now());
         let mut loaded = map.loaded.lock().await;
-        let agrees = || map.slices(&(fresh.start..fresh.start + 1), 1).first() == Some(fresh);
-        let is_current = |began: Instant| began > arrived || began.elapsed() <= MAX_AGE && agrees();
+        let matches_fresh_slice =
+            || map.slices(&(fresh.start..fresh.start + 1), 1).first() == Some(fresh);
+        let is_current =
+            |began: Instant| began > arrived || began.elapsed() <= MAX_AGE && matches_fresh_slice();
         if !loaded.as_ref().is_some_and(|it| is_current(it.0)) {
             let mut share = self.reserve(version, arrived).await?;
             let began = Instant::now();

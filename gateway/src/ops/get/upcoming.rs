@@ -79,13 +79,14 @@ impl SliceQueue {
         };
         self.refill();
         // The region that was announced may have failed since.
-        next.choose(gateway);
+        next.choose_nearest(gateway);
         Some(next.slice)
     }
 
     /// Puts a partly read slice back at the front of the queue.
     pub(super) fn resume(&mut self, slice: LocatedSlice) {
-        self.announced.push_front(Candidates::only(slice));
+        self.announced
+            .push_front(Candidates::without_alternatives(slice));
     }
 
     /// Replaces the placement of an upcoming slice that was to be read from another region.
@@ -102,7 +103,7 @@ impl SliceQueue {
             && known.slice.blob.placement.region != slice.blob.placement.region
         {
             gateway.blobs.withdraw(&known.slice.blob);
-            *known = Candidates::only(slice);
+            *known = Candidates::without_alternatives(slice);
         } else if let Some((map, _)) = &self.shared {
             map.replace(slice);
         }
@@ -124,19 +125,21 @@ impl SliceQueue {
 
     /// Whether the read-ahead from byte `offset` of the object reaches a slice that is not
     /// announced yet.
-    pub(super) fn is_reached(&self, gateway: &Handler, offset: u64) -> bool {
+    pub(super) fn needs_announcing(&self, gateway: &Handler, offset: u64) -> bool {
         let next = self.unannounced.front();
         next.is_some_and(|it| it.start < offset + gateway.blobs.read_ahead_bytes())
     }
 
     /// Announces the slices within twice the read-ahead from `offset`, for a read that ends at `end`.
     pub(super) async fn announce(&mut self, gateway: &Handler, offset: u64, end: u64) {
-        let reach = offset + 2 * gateway.blobs.read_ahead_bytes();
-        let count = self.unannounced.partition_point(|it| it.start < reach);
+        let announce_until = offset + 2 * gateway.blobs.read_ahead_bytes();
+        let count = self
+            .unannounced
+            .partition_point(|it| it.start < announce_until);
         let batch = self.unannounced.drain(..count.min(MAX_BATCH));
         let batch = join_all(batch.map(|slice| Candidates::of(gateway, slice)));
         for mut next in batch.await {
-            next.choose(gateway);
+            next.choose_nearest(gateway);
             let slice = &next.slice;
             let len = slice.len.min(end.saturating_sub(slice.start));
             let content = slice.blob_offset..slice.blob_offset + len;
@@ -154,7 +157,7 @@ impl SliceQueue {
 }
 
 impl Candidates {
-    const fn only(slice: LocatedSlice) -> Self {
+    const fn without_alternatives(slice: LocatedSlice) -> Self {
         Self {
             slice,
             locations: Vec::new(),
@@ -176,7 +179,7 @@ impl Candidates {
         Self { slice, locations }
     }
 
-    fn choose(&mut self, gateway: &Handler) {
+    fn choose_nearest(&mut self, gateway: &Handler) {
         gateway.blobs.sort_nearest_first(&mut self.locations);
         if let Some(nearest) = self.locations.first() {
             self.slice.blob = nearest.clone();

@@ -34,7 +34,7 @@ struct ContentMismatch {
 struct VerifiedBody {
     bytes: ByteStream,
     /// The running checksum and its expected value.
-    sum: Option<(ChecksumHasher, Checksum)>,
+    checksum_state: Option<(ChecksumHasher, Checksum)>,
     /// Number of bytes still expected.
     remaining: u64,
     /// Whether the response has begun. After that, no other code logs an error.
@@ -52,7 +52,7 @@ pub(crate) async fn verify_whole_object(
     // Boxed, because the stream moves its state for each block.
     let mut body = Box::new(VerifiedBody {
         bytes,
-        sum: expected_crc(version)?,
+        checksum_state: expected_crc(version)?,
         remaining: version.size,
         has_begun: false,
         object,
@@ -79,11 +79,9 @@ fn expected_crc(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>,
     };
     let stored = convert::object_checksum(stored)?;
     let algorithm = stored.checksum.algorithm;
-    let is_of_all = stored.kind == ChecksumType::FullObject;
-    Ok(
-        (algorithm.is_crc() && is_of_all)
-            .then(|| (ChecksumHasher::new(algorithm), stored.checksum)),
-    )
+    let is_full_object = stored.kind == ChecksumType::FullObject;
+    Ok((algorithm.is_crc() && is_full_object)
+        .then(|| (ChecksumHasher::new(algorithm), stored.checksum)))
 }
 
 impl VerifiedBody {
@@ -101,11 +99,11 @@ impl VerifiedBody {
             return Some(Err(self.mismatch_error("it is too long".to_owned())));
         };
         self.remaining = remaining;
-        if let Some((hasher, _)) = &mut self.sum {
+        if let Some((hasher, _)) = &mut self.checksum_state {
             hasher.update_shared(&bytes);
         }
         if remaining == 0
-            && let Some((hasher, expected)) = self.sum.take()
+            && let Some((hasher, expected)) = self.checksum_state.take()
         {
             let actual = hasher.finish();
             if actual != expected {

@@ -223,7 +223,7 @@ impl Handler {
         let conditions = input.conditions.at(self.now());
         conditions
             .check_read(&etag, last_modified)
-            .map_err(|error| with_freshness(error, found, &input.overrides))?;
+            .map_err(|error| with_cache_headers(error, found, &input.overrides))?;
         let select = match input.select {
             Select::Range(_) if !conditions.allows_range(&etag, last_modified) => Select::All,
             select => select,
@@ -277,16 +277,16 @@ impl Handler {
             &input.key,
             input.version_id.as_ref(),
         );
-        let may = |kind| access::would_allow(&self.request, kind, object, &found.version);
-        if !may(OperationKind::GetObjectTagging) {
+        let is_allowed = |kind| access::would_allow(&self.request, kind, object, &found.version);
+        if !is_allowed(OperationKind::GetObjectTagging) {
             head.attributes.tags = TagSet::default();
         }
         head.lock
             .retention
-            .take_if(|_| !may(OperationKind::GetObjectRetention));
+            .take_if(|_| !is_allowed(OperationKind::GetObjectRetention));
         head.lock
             .legal_hold
-            .take_if(|_| !may(OperationKind::GetObjectLegalHold));
+            .take_if(|_| !is_allowed(OperationKind::GetObjectLegalHold));
         Ok(())
     }
 
@@ -316,8 +316,8 @@ impl Handler {
         version: &Version,
     ) -> Result<bool, S3Error> {
         let version_id = input.version_id.as_ref();
-        let now = self.find(&input.bucket, &input.key, version_id).await?;
-        Ok(now.version.uid != version.uid)
+        let latest = self.find(&input.bucket, &input.key, version_id).await?;
+        Ok(latest.version.uid != version.uid)
     }
 
     pub(crate) async fn head_object(
@@ -338,7 +338,7 @@ const fn is_missing(error: &S3Error) -> bool {
 }
 
 /// Adds the cache freshness headers to a 304, as RFC 9110 (15.4.5) requires.
-fn with_freshness(
+fn with_cache_headers(
     mut error: S3Error,
     found: &FoundObject,
     overrides: &ResponseOverrides,
@@ -347,11 +347,11 @@ fn with_freshness(
         return error;
     }
     let stored = &found.version.attributes.headers;
-    for (name, chosen) in [
+    for (name, overridden) in [
         (CACHE_CONTROL, &overrides.cache_control),
         (EXPIRES, &overrides.expires),
     ] {
-        if let Some(text) = chosen.as_ref().or_else(|| stored.get(name.as_str())) {
+        if let Some(text) = overridden.as_ref().or_else(|| stored.get(name.as_str())) {
             error = error.with_text_header(name, text);
         }
     }
@@ -365,13 +365,17 @@ fn checksum_of_part(
     head: &ObjectHead,
     part: &ObjectPart,
 ) -> Result<Option<ObjectChecksum>, S3Error> {
-    let of_object = head.checksum.as_ref();
-    if !of_object.is_some_and(|checksum| checksum.kind == ChecksumType::Composite) {
-        return Ok(of_object.filter(|_| part.size == head.object_len).cloned());
+    let object_checksum = head.checksum.as_ref();
+    if !object_checksum.is_some_and(|checksum| checksum.kind == ChecksumType::Composite) {
+        return Ok(object_checksum
+            .filter(|_| part.size == head.object_len)
+            .cloned());
     }
-    let own = part.checksum.as_ref();
-    let own = own.map(convert::part_checksum).transpose()?;
-    Ok(own.map(|checksum| ObjectChecksum {
+    let checksum_of_this_part = part.checksum.as_ref();
+    let checksum_of_this_part = checksum_of_this_part
+        .map(convert::part_checksum)
+        .transpose()?;
+    Ok(checksum_of_this_part.map(|checksum| ObjectChecksum {
         checksum,
         kind: ChecksumType::Composite,
         parts: None,

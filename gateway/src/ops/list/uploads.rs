@@ -40,19 +40,22 @@ impl Handler {
             .metadata
             .list_uploads(context.bucket.id, prefix, delimiter, after, limit)
             .await;
-        shown(
+        to_output(
             &context.access,
             page.map_err(|e| Target::bucket(&input.bucket).error(e))?,
         )
     }
 }
 
-fn shown(bucket: &BucketAccess, page: UploadPage) -> Result<ListMultipartUploadsOutput, S3Error> {
+fn to_output(
+    bucket: &BucketAccess,
+    page: UploadPage,
+) -> Result<ListMultipartUploadsOutput, S3Error> {
     let next = page
         .entries
         .last()
         .filter(|_| page.truncated)
-        .map(position)
+        .map(next_markers)
         .transpose()?;
     let mut output = ListMultipartUploadsOutput {
         next,
@@ -73,7 +76,7 @@ fn shown(bucket: &BucketAccess, page: UploadPage) -> Result<ListMultipartUploads
     Ok(output)
 }
 
-fn position(last: &FoundEntry) -> Result<(String, Option<UploadId>), S3Error> {
+fn next_markers(last: &FoundEntry) -> Result<(String, Option<UploadId>), S3Error> {
     match last {
         FoundEntry::Upload(upload) => {
             let id = convert::upload_id(upload.id)?;

@@ -39,7 +39,7 @@ impl Handler {
             .entries
             .last()
             .filter(|_| page.truncated)
-            .map(position)
+            .map(next_markers)
             .transpose()?;
         let mut output = ListObjectVersionsOutput {
             next,
@@ -64,7 +64,7 @@ impl Handler {
     }
 }
 
-fn position(last: &ListEntry) -> Result<(String, Option<VersionId>), S3Error> {
+fn next_markers(last: &ListEntry) -> Result<(String, Option<VersionId>), S3Error> {
     match last {
         ListEntry::Version(version) => {
             let id = convert::version_id(&version.version_id)?;

@@ -75,10 +75,10 @@ impl Handler {
                 Ok(parts) => parts,
                 // A concurrent Complete or Abort may have removed the parts. If so, retry.
                 Err(error) if error.code() == ErrorCode::InvalidPart => {
-                    let (_, now) = self
+                    let (_, reloaded) = self
                         .upload(&input.bucket, &input.key, &input.upload_id)
                         .await?;
-                    if now.state == UploadState::Open {
+                    if reloaded.state == UploadState::Open {
                         return Err(error);
                     }
                     continue;
@@ -86,14 +86,14 @@ impl Handler {
                 Err(error) => return Err(error),
             };
             let object = ObjectDigests::of(&input, &upload, &parts)?;
-            let early = self.check_early(&bucket, &input.key, &input.condition, target);
-            if let Err(refused) = early.await {
-                let (_, now) = self
+            let condition_check = self.check_early(&bucket, &input.key, &input.condition, target);
+            if let Err(refused) = condition_check.await {
+                let (_, reloaded) = self
                     .upload(&input.bucket, &input.key, &input.upload_id)
                     .await?;
                 // The condition may have failed on the object that an earlier attempt of this
                 // request created.
-                if now.state == UploadState::Open {
+                if reloaded.state == UploadState::Open {
                     return Err(refused);
                 }
                 continue;
@@ -271,15 +271,15 @@ impl ObjectDigests {
         let requested = convert::upload_checksum(upload.checksum.as_ref())?;
         let (algorithm, kind) =
             requested.unwrap_or((ChecksumAlgorithm::Crc64Nvme, ChecksumType::FullObject));
-        check_type(input, kind)?;
+        check_checksum_type(input, kind)?;
         if kind == ChecksumType::Composite {
-            check_all_listed(input, algorithm)?;
+            check_all_parts_have_checksums(input, algorithm)?;
         }
         let checksum = combine_checksums(algorithm, kind, parts)?;
         if checksum.is_none() && requested.is_some() {
             return Err(corrupt(NoPartChecksum(algorithm.as_str())));
         }
-        check_claim(input, checksum.as_ref())?;
+        check_claimed_checksum(input, checksum.as_ref())?;
         check_len(input, parts.iter().map(|part| part.size).sum())?;
         let md5s: Vec<[u8; 16]> = parts.iter().map(md5_of).collect::<Result<_, _>>()?;
         Ok(Self {
@@ -332,7 +332,7 @@ fn check_part(
     input: &CompleteMultipartUploadInput,
     listed: &CompletedPart,
     part: &Part,
-    names_algorithm: bool,
+    upload_has_algorithm: bool,
 ) -> Result<(), S3Error> {
     if listed.etag != convert::etag(&part.etag) {
         return Err(invalid_part(input, listed));
@@ -350,7 +350,7 @@ fn check_part(
     let is_other_algorithm = stored
         .as_ref()
         .is_some_and(|stored| stored.algorithm != claimed.algorithm);
-    if stored.as_ref() == Some(claimed) || (is_other_algorithm && !names_algorithm) {
+    if stored.as_ref() == Some(claimed) || (is_other_algorithm && !upload_has_algorithm) {
         Ok(())
     } else {
         Err(invalid_part(input, listed))
@@ -369,7 +369,10 @@ fn check_sizes(parts: &[Part]) -> Result<(), S3Error> {
     }
 }
 
-fn check_type(input: &CompleteMultipartUploadInput, kind: ChecksumType) -> Result<(), S3Error> {
+fn check_checksum_type(
+    input: &CompleteMultipartUploadInput,
+    kind: ChecksumType,
+) -> Result<(), S3Error> {
     match input.checksum_type {
         Some(claimed) if claimed != kind => Err(S3Error::invalid_request(format!(
             "The upload was created using the {} checksum mode. The complete request must use the \
@@ -380,7 +383,7 @@ fn check_type(input: &CompleteMultipartUploadInput, kind: ChecksumType) -> Resul
     }
 }
 
-fn check_all_listed(
+fn check_all_parts_have_checksums(
     input: &CompleteMultipartUploadInput,
     algorithm: ChecksumAlgorithm,
 ) -> Result<(), S3Error> {
@@ -395,7 +398,7 @@ fn check_all_listed(
     }
 }
 
-fn check_claim(
+fn check_claimed_checksum(
     input: &CompleteMultipartUploadInput,
     found: Option<&ObjectChecksum>,
 ) -> Result<(), S3Error> {

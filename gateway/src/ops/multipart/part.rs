@@ -46,8 +46,9 @@ impl Handler {
             .await?;
         self.authorize_upload(&input.bucket, &input.key, &upload)
             .await?;
-        let wanted = convert::upload_checksum(upload.checksum.as_ref())?;
-        let checksum_source = checksum_source_of(wanted, input.claims.checksum.algorithm())?;
+        let upload_setting = convert::upload_checksum(upload.checksum.as_ref())?;
+        let checksum_source =
+            checksum_source_of(upload_setting, input.claims.checksum.algorithm())?;
         let chosen = self
             .encryption_of_part(
                 &upload,
@@ -76,7 +77,7 @@ impl Handler {
         // mean reading the part from another region.
         let default_algorithm = ChecksumAlgorithm::Crc64Nvme;
         let is_other_algorithm =
-            wanted.is_some_and(|(algorithm, _)| algorithm != default_algorithm);
+            upload_setting.is_some_and(|(algorithm, _)| algorithm != default_algorithm);
         let (body, default_hasher) = match is_other_algorithm && self.blobs.region_count() > 1 {
             true => {
                 let (body, hasher) = with_side_hasher(body, default_algorithm);
@@ -133,7 +134,7 @@ impl Handler {
             .open_upload(&input.bucket, &input.key, &input.upload_id)
             .await?;
         let context = self.bucket_context(&input.bucket).await?;
-        let mut output = parts_head(&context.access, &upload)?;
+        let mut output = output_without_parts(&context.access, &upload)?;
         output.abort = self
             .abort_notice(&bucket, &upload.key, upload.created_ms)
             .await;
@@ -148,9 +149,12 @@ impl Handler {
             .await;
         let target = Target::upload(&input.bucket, &input.key, &input.upload_id);
         let mut found = found.map_err(|e| target.error(e))?;
-        let more = found.len() > limit;
+        let is_truncated = found.len() > limit;
         found.truncate(limit);
-        output.next_part_number_marker = found.last().filter(|_| more).map(|last| last.part_number);
+        output.next_part_number_marker = found
+            .last()
+            .filter(|_| is_truncated)
+            .map(|last| last.part_number);
         output.parts = found.iter().map(part_entry).collect::<Result<_, _>>()?;
         Ok(output)
     }
@@ -168,30 +172,39 @@ enum ChecksumSource {
 /// Validates a part's checksum algorithm against its upload's, and decides where the checksum is
 /// computed.
 fn checksum_source_of(
-    wanted: Option<(ChecksumAlgorithm, ChecksumType)>,
-    named: Option<ChecksumAlgorithm>,
+    upload_setting: Option<(ChecksumAlgorithm, ChecksumType)>,
+    part_algorithm: Option<ChecksumAlgorithm>,
 ) -> Result<ChecksumSource, S3Error> {
     let default_algorithm = ChecksumAlgorithm::Crc64Nvme;
-    match (wanted, named) {
+    match (upload_setting, part_algorithm) {
         (None, None | Some(ChecksumAlgorithm::Crc64Nvme)) => Ok(ChecksumSource::Reader),
-        (Some((wanted, _)), Some(named)) if wanted == named => Ok(ChecksumSource::Reader),
-        (Some((wanted, ChecksumType::FullObject)), None) if wanted == default_algorithm => {
+        (Some((upload_setting, _)), Some(part_algorithm)) if upload_setting == part_algorithm => {
             Ok(ChecksumSource::Reader)
         }
-        (Some((wanted, ChecksumType::FullObject)), None) => Ok(ChecksumSource::ExtraHasher(wanted)),
+        (Some((upload_setting, ChecksumType::FullObject)), None)
+            if upload_setting == default_algorithm =>
+        {
+            Ok(ChecksumSource::Reader)
+        }
+        (Some((upload_setting, ChecksumType::FullObject)), None) => {
+            Ok(ChecksumSource::ExtraHasher(upload_setting))
+        }
         (None, Some(_)) => Ok(ChecksumSource::ExtraHasher(default_algorithm)),
-        (wanted, named) => Err(mismatch(wanted.map(|(algorithm, _)| algorithm), named)),
+        (upload_setting, part_algorithm) => Err(mismatch(
+            upload_setting.map(|(algorithm, _)| algorithm),
+            part_algorithm,
+        )),
     }
 }
 
-fn mismatch(wanted: Option<ChecksumAlgorithm>, named: Option<ChecksumAlgorithm>) -> S3Error {
+fn mismatch(expected: Option<ChecksumAlgorithm>, actual: Option<ChecksumAlgorithm>) -> S3Error {
     let name = |algorithm: Option<ChecksumAlgorithm>| {
         algorithm.map_or_else(|| "null".to_owned(), |a| a.as_str().to_ascii_lowercase())
     };
     S3Error::invalid_request(format!(
         "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
-        name(wanted),
-        name(named)
+        name(expected),
+        name(actual)
     ))
 }
 
@@ -219,7 +232,10 @@ fn with_side_hasher(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBo
     )
 }
 
-fn parts_head(bucket: &BucketAccess, upload: &Upload) -> Result<ListPartsOutput, S3Error> {
+fn output_without_parts(
+    bucket: &BucketAccess,
+    upload: &Upload,
+) -> Result<ListPartsOutput, S3Error> {
     let (owner, initiator) = owners::of_upload(bucket, upload);
     Ok(ListPartsOutput {
         parts: Vec::new(),
@@ -257,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_names_the_algorithm_of_its_upload() {
+    fn part_checksum_algorithm_must_match_the_upload() {
         use ChecksumAlgorithm::{Crc32, Crc64Nvme, Sha256};
         use ChecksumType::{Composite, FullObject};
         let cases = [
@@ -287,11 +303,11 @@ mod tests {
                 Some(ChecksumSource::Reader),
             ),
         ];
-        for (wanted, named, expected) in cases {
+        for (upload_setting, part_algorithm, expected) in cases {
             assert_eq!(
-                checksum_source_of(wanted, named).ok(),
+                checksum_source_of(upload_setting, part_algorithm).ok(),
                 expected,
-                "{wanted:?} {named:?}"
+                "{upload_setting:?} {part_algorithm:?}"
             );
         }
         assert_eq!(

@@ -59,8 +59,8 @@ impl Handler {
         };
         self.plan(policy, &bucket, &object)?;
         let target = Target::object(&input.bucket, &input.key, None);
-        let begun = self.metadata.create_upload(command).await;
-        let begun = begun.map_err(|error| match (error, class) {
+        let upload = self.metadata.create_upload(command).await;
+        let upload = upload.map_err(|error| match (error, class) {
             // The storage class's policy was deleted after the lookup.
             (MetadataError::NotFound("policy"), Some(class)) => {
                 StorageClass::invalid(class.as_str())
@@ -68,10 +68,10 @@ impl Handler {
             (error, _) => target.error(error),
         })?;
         let abort = self
-            .abort_notice(&bucket, input.key.as_bytes(), begun.created_ms)
+            .abort_notice(&bucket, input.key.as_bytes(), upload.created_ms)
             .await;
         Ok(CreateMultipartUploadOutput {
-            upload_id: convert::upload_id(begun.id)?,
+            upload_id: convert::upload_id(upload.id)?,
             abort,
             bucket: input.bucket,
             key: input.key,

@@ -48,7 +48,7 @@ pub fn replica_header(version: &Version, origin: &str) -> (String, String) {
 }
 
 fn parse(text: &str, is_marker: bool) -> Option<Foreign> {
-    let is_plain = |field: &str| {
+    let is_valid_field = |field: &str| {
         field.len() <= MAX_FIELD_LEN && field.bytes().all(|b| b.is_ascii_graphic() && b != b'"')
     };
     let fields: Vec<_> = text.split_ascii_whitespace().collect();
@@ -57,14 +57,16 @@ fn parse(text: &str, is_marker: bool) -> Option<Foreign> {
         (&[id, ms, origin, etag], false) => (id, ms, origin, etag),
         _ => return None,
     };
-    (convert::is_own_version_id(id) && is_plain(origin) && is_plain(etag)).then_some(Foreign {
-        version_id: VersionId(id.to_owned()),
-        last_modified_ms: ms.parse().ok()?,
-        etag: etag.to_owned(),
-        arrival: Arrival::Replica {
-            origin: origin.to_owned(),
+    (convert::is_own_version_id(id) && is_valid_field(origin) && is_valid_field(etag)).then_some(
+        Foreign {
+            version_id: VersionId(id.to_owned()),
+            last_modified_ms: ms.parse().ok()?,
+            etag: etag.to_owned(),
+            arrival: Arrival::Replica {
+                origin: origin.to_owned(),
+            },
         },
-    })
+    )
 }
 
 impl Handler {

@@ -103,36 +103,42 @@ impl Handler {
         object: &Candidate<'_>,
     ) -> Result<WritePlan, S3Error> {
         let here = self.metadata.region();
-        let count_others = |all: &[Destination]| all.iter().filter(|to| to.region != *here).count();
-        let all = destinations(class_policy.iter().chain([&bucket_policy]), bucket, object);
-        let least_commit = bucket_policy.commit.max(self.commit);
+        let count_others = |all_destinations: &[Destination]| {
+            all_destinations
+                .iter()
+                .filter(|to| to.region != *here)
+                .count()
+        };
+        let all_destinations =
+            destinations(class_policy.iter().chain([&bucket_policy]), bucket, object);
+        let min_commit_mode = bucket_policy.commit.max(self.commit);
         let policy = class_policy.unwrap_or(bucket_policy);
-        let others = count_others(&all);
-        let requested = match self.commit {
+        let other_region_count = count_others(&all_destinations);
+        let requested_copies = match self.commit {
             CommitMode::Async => 0,
             CommitMode::SemiSync(regions) => usize::from(regions),
-            CommitMode::Sync => others.max(1),
+            CommitMode::Sync => other_region_count.max(1),
         };
-        if others < requested {
+        if other_region_count < requested_copies {
             return Err(S3Error::invalid_argument(
                 format!(
                     "Under the policy {} and the bucket's replication rules, this object is \
-                     copied to {others} other regions.",
+                     copied to {other_region_count} other regions.",
                     policy.name
                 ),
                 header::COMMIT.as_str(),
                 &self.commit.to_string(),
             ));
         }
-        let mut up = all.clone();
-        up.retain(|to| !bucket.replication.waived.contains(&to.region));
+        let mut not_waived = all_destinations.clone();
+        not_waived.retain(|to| !bucket.replication.waived.contains(&to.region));
         Ok(WritePlan {
-            commit_regions: if count_others(&up) >= requested {
-                up
+            commit_regions: if count_others(&not_waived) >= requested_copies {
+                not_waived
             } else {
-                all
+                all_destinations
             },
-            commit: policy.commit.max(least_commit),
+            commit: policy.commit.max(min_commit_mode),
             policy: policy.for_key(object.key),
         })
     }
@@ -159,12 +165,12 @@ impl WritePlan {
     /// count towards the commit mode, and how many of them must have a copy.
     pub(crate) fn awaited_regions(&self, here: &Region) -> (Vec<Region>, usize) {
         let others: Vec<Region> = self.regions().filter(|it| it != here).collect();
-        let least = match self.commit {
+        let min_copies = match self.commit {
             CommitMode::Async => 0,
             CommitMode::SemiSync(regions) => usize::from(regions).min(others.len()),
             CommitMode::Sync => others.len(),
         };
-        (others, least)
+        (others, min_copies)
     }
 
     /// Returns the copies that must exist before a write of already stored data, such as a copy or
@@ -176,7 +182,7 @@ impl WritePlan {
         here: &Region,
     ) -> Option<CommitRequirement> {
         let mut regions: Vec<Region> = self.regions().collect();
-        let least = match self.commit {
+        let min_copies = match self.commit {
             CommitMode::Async => 0,
             CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
             CommitMode::Sync => regions.len(),
@@ -184,16 +190,16 @@ impl WritePlan {
         // `SemiSync(n)` needs n + 1 copies, in any regions. If there are that many
         // `commit_regions`, a copy in `here` counts too, even if `here` is not one of them. With
         // fewer, each of them needs a copy.
-        let has_choice =
-            matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
-        if has_choice && !regions.contains(here) {
+        let any_region_counts =
+            matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < min_copies);
+        if any_region_counts && !regions.contains(here) {
             regions.push(here.clone());
         }
-        (least > 0).then(|| CommitRequirement {
+        (min_copies > 0).then(|| CommitRequirement {
             bytes,
             unlisted_parts: Vec::new(),
             regions,
-            least,
+            least: min_copies,
             policy: self.policy.name.clone(),
             destinations: self.commit_regions.clone(),
         })

@@ -56,22 +56,24 @@ impl Handler {
             versions: u64::from(matches!(write_target, WriteTarget::Object(_))),
             bytes: len,
         };
-        let mut over = None;
+        let mut exceeded = None;
         if !bucket.quota.is_none() {
             let used = self.metadata.bucket_quota_usage(bucket.id).await;
             let used = used.map_err(|e| target.error(e))?;
-            over = bucket.quota.exceeded_by("bucket", used, added);
+            exceeded = bucket.quota.exceeded_by("bucket", used, added);
         }
-        if over.is_none()
+        if exceeded.is_none()
             && len >= ACCOUNT_CHECK_BYTES
             && context.is_some_and(|it| it.account_has_quota)
         {
             let usage = self.metadata.account_usage(bucket.owner).await;
             let AccountUsage { quota, used } = usage.map_err(|e| target.error(e))?;
-            over = quota.exceeded_by("account", used, added);
+            exceeded = quota.exceeded_by("account", used, added);
         }
-        match over {
-            Some(over) if !self.may_replace(bucket, write_target).await => Err(over_quota(over)),
+        match exceeded {
+            Some(exceeded) if !self.may_replace(bucket, write_target).await => {
+                Err(over_quota(exceeded))
+            }
             _ => Ok(()),
         }
     }

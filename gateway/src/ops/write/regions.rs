@@ -20,14 +20,14 @@ use crate::ops::error::{Target, provoked};
 impl Handler {
     /// Fails if the bucket's data may be stored only in other regions.
     pub(crate) fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
-        let own = self.metadata.region();
-        if bucket.admits(own) {
+        let local_region = self.metadata.region();
+        if bucket.admits(local_region) {
             return Ok(());
         }
         let names: Vec<&str> = bucket.regions.iter().map(Region::as_str).collect();
         let names = names.join(", ");
         let message = format!(
-            "This bucket is confined to {names}, and this endpoint is in {own}. Use an endpoint in {names}."
+            "This bucket is confined to {names}, and this endpoint is in {local_region}. Use an endpoint in {names}."
         );
         Err(S3Error::message(ErrorCode::AccessDenied, message).with("Regions", names))
     }
@@ -65,7 +65,12 @@ impl Handler {
                 .unmet_requirements(unmet)
                 .await
                 .map_err(|e| target.error(e))?;
-            let Some(CommitRequirement { regions, least, .. }) = unmet.first() else {
+            let Some(CommitRequirement {
+                regions,
+                least: min_copies,
+                ..
+            }) = unmet.first()
+            else {
                 return Ok(());
             };
             if !is_queued {
@@ -76,7 +81,7 @@ impl Handler {
             if Instant::now() >= deadline {
                 let names: Vec<&str> = regions.iter().map(Region::as_str).collect();
                 return Err(provoked(format!(
-                    "The commit mode requires the data in {least} of the regions {}, and it is still being \
+                    "The commit mode requires the data in {min_copies} of the regions {}, and it is still being \
                      copied. Please retry.",
                     names.join(", ")
                 )));

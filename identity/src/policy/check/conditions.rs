@@ -36,8 +36,10 @@ impl Checker<'_> {
             self.check_key(element, key, is_negated);
         }
         let text = pattern.text();
-        let mut inside = text.split("${").skip(1);
-        if pattern.keys().next().is_none() && inside.any(|it| it.starts_with(char::is_alphabetic)) {
+        let mut variables = text.split("${").skip(1);
+        if pattern.keys().next().is_none()
+            && variables.any(|it| it.starts_with(char::is_alphabetic))
+        {
             let cause = format!(
                 "the variable in `{text}` is read as plain text; set `Version` to 2012-10-17"
             );
@@ -68,7 +70,7 @@ impl Checker<'_> {
                 "`{text}` names no provider of the account; correct the issuer, or add the provider"
             )
         } else {
-            impact = self.invalid(holds_if_absent);
+            impact = self.invalid_name_impact(holds_if_absent);
             let advice = self.suggest(|| names::nearest_key(text));
             format!("`{text}` is not a condition key here or at AWS; {advice}")
         };
@@ -85,18 +87,21 @@ impl Checker<'_> {
             let mut written = self.statement.actions.patterns.iter();
             written.any(|it| it.text().eq_ignore_ascii_case(action))
         };
-        let without: Vec<&str> = self
+        let actions_without_key: Vec<&str> = self
             .actions
             .iter()
             .copied()
             .filter(|it| !key.applies_to(it))
             .collect();
-        let lacking = match without.len() == self.actions.len() {
-            true => without.first(),
-            false => without.iter().find(is_named).filter(|_| !holds_if_absent),
+        let action_to_report = match actions_without_key.len() == self.actions.len() {
+            true => actions_without_key.first(),
+            false => actions_without_key
+                .iter()
+                .find(is_named)
+                .filter(|_| !holds_if_absent),
         };
         let result = if holds_if_absent { "always" } else { "never" };
-        let cause = if let Some(action) = lacking {
+        let cause = if let Some(action) = action_to_report {
             format!(
                 "a request for `{action}` does not have `{text}`, so this {result} matches it; use another key"
             )
@@ -145,7 +150,7 @@ impl Checker<'_> {
             operands.all(|it| matches!(operator.compare(value, it, &NoConditions), Ok(false)))
         };
         let any_text = |test: &dyn Fn(&str) -> bool| condition.patterns().any(|it| test(it.text()));
-        let is_no_arn =
+        let is_not_arn =
             |text: &str| text.starts_with(char::is_alphanumeric) && !text.starts_with("arn:");
         let is_miscased =
             |value: &&str| is_unlisted(value) && any_text(&|it| it.eq_ignore_ascii_case(value));
@@ -161,7 +166,7 @@ impl Checker<'_> {
             }
             "aws:PrincipalArn"
                 if any_text(&|it| {
-                    is_no_arn(it) || it.contains(":assumed-role/") || it.contains(":group/")
+                    is_not_arn(it) || it.contains(":assumed-role/") || it.contains(":group/")
                 }) =>
             {
                 "is the ARN of an account, user or role; name one of those".to_owned()

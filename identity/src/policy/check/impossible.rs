@@ -38,35 +38,40 @@ impl Checker<'_> {
         // not use, so it can't rule out a statement that has one.
         let has_other_actions =
             actions.is_negated || actions.patterns.iter().any(has_unused_action);
-        let mut left = self.actions.clone();
-        let is_dead = |left: &[&str]| left.is_empty() && !has_other_actions;
-        if is_dead(&left) {
+        let mut possible_actions = self.actions.clone();
+        let matches_no_action =
+            |possible_actions: &[&str]| possible_actions.is_empty() && !has_other_actions;
+        if matches_no_action(&possible_actions) {
             return Some("Action");
         }
-        let is_nobody = |entry: &Entry| {
+        let matches_no_caller = |entry: &Entry| {
             let is_provider = matches!(entry, Entry::Provider(..));
-            let is_own = matches!(
+            let is_iam_principal = matches!(
                 entry,
                 Entry::Account(_) | Entry::User(..) | Entry::Role(..) | Entry::Session(_)
             );
             (!is_provider && malformed(entry).is_some())
-                || (is_own && !has_other_actions && left == [WEB_IDENTITY])
+                || (is_iam_principal && !has_other_actions && possible_actions == [WEB_IDENTITY])
         };
         if (statement.principals.iter())
-            .any(|it| !it.is_negated && it.entries.iter().all(is_nobody))
+            .any(|it| !it.is_negated && it.entries.iter().all(matches_no_caller))
         {
             return Some("Principal");
         }
         if !resources.is_negated {
-            let possible =
-                Vec::from_iter(resources.patterns.iter().filter(|it| !names_nothing(it)));
+            let possible = Vec::from_iter(
+                resources
+                    .patterns
+                    .iter()
+                    .filter(|it| !matches_no_resource(it)),
+            );
             let forms = Vec::from_iter(possible.iter().copied().flat_map(forms_of));
             // A resource of no known form exists only on AWS, such as an access point or a resource
             // in another partition.
             if possible.iter().all(|it| forms_of(it).next().is_some()) {
-                left.retain(|it| forms.contains(&form_for(it)));
+                possible_actions.retain(|it| forms.contains(&form_for(it)));
             }
-            if possible.is_empty() || is_dead(&left) {
+            if possible.is_empty() || matches_no_action(&possible_actions) {
                 return Some("Resource");
             }
         }
@@ -77,14 +82,14 @@ impl Checker<'_> {
             let key = Key::find(condition.written_key());
             // Whether the key occurs only with its listed actions. That is not assumed for `aws:`
             // and `iam:` keys, which AWS provides for more actions than Holdfast does.
-            let is_bound = |it: &&Key| {
+            let is_action_specific = |it: &&Key| {
                 !it.actions.is_empty()
                     && !["aws:", "iam:"].iter().any(|all| it.name.starts_with(all))
             };
-            if let Some(key) = key.filter(is_bound) {
-                left.retain(|it| key.applies_to(it));
+            if let Some(key) = key.filter(is_action_specific) {
+                possible_actions.retain(|it| key.applies_to(it));
             }
-            if is_dead(&left) || never_holds(condition, key) {
+            if matches_no_action(&possible_actions) || never_holds(condition, key) {
                 return Some("Condition");
             }
         }
@@ -99,7 +104,7 @@ fn has_unused_action(action: &Pattern) -> bool {
             && (names::belongs_to_aws_only_service(text) || has_refused_action(text)))
 }
 
-fn names_nothing(resource: &Pattern) -> bool {
+fn matches_no_resource(resource: &Pattern) -> bool {
     let has_text = |part: &str| part.contains(|it| it != '*');
     match resource.text().splitn(6, ':').collect::<Vec<_>>()[..] {
         _ if resource.text().ends_with(' ') => true,

@@ -8,9 +8,10 @@ use std::sync::LazyLock;
 
 use crate::policy::Pattern;
 
-pub(super) static USED_ACTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| listed("used"));
-pub(super) static UNUSED_ACTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| listed("unused"));
-static OTHER_SERVICES: LazyLock<Vec<&str>> = LazyLock::new(|| listed("services"));
+pub(super) static USED_ACTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| words_under_heading("used"));
+pub(super) static UNUSED_ACTIONS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| words_under_heading("unused"));
+static OTHER_SERVICES: LazyLock<Vec<&str>> = LazyLock::new(|| words_under_heading("services"));
 static KEYS: LazyLock<Vec<Key>> =
     LazyLock::new(|| entries(include_str!("keys.txt")).map(Key::parse).collect());
 
@@ -37,12 +38,12 @@ impl Key {
         KEYS.iter().find(|key| {
             text.split_at_checked(key.name.len())
                 .is_some_and(|(start, rest)| {
-                    start.eq_ignore_ascii_case(key.name) && rest.is_empty() != key.takes_name()
+                    start.eq_ignore_ascii_case(key.name) && rest.is_empty() != key.takes_suffix()
                 })
         })
     }
 
-    fn takes_name(&self) -> bool {
+    fn takes_suffix(&self) -> bool {
         self.name.ends_with(['/', ':'])
     }
 
@@ -103,7 +104,7 @@ fn nearest(text: &str, names: impl Iterator<Item = &'static str>) -> Option<&'st
         .map(|(_, name)| name)
 }
 
-fn listed(heading: &str) -> Vec<&'static str> {
+fn words_under_heading(heading: &str) -> Vec<&'static str> {
     let all = entries(include_str!("actions.txt"));
     all.filter(|it| it.0 == heading).map(|it| it.1).collect()
 }

@@ -10,7 +10,7 @@ use crate::policy::{ActionTarget, Pattern};
 
 const BUCKET: &str = "arn:aws:s3:::BUCKET";
 const OBJECT: &str = "arn:aws:s3:::BUCKET/*";
-const EITHER: &str = "arn:aws:s3:::BUCKET*";
+const BUCKET_OR_OBJECT: &str = "arn:aws:s3:::BUCKET*";
 const ANY_S3: &str = "arn:aws:s3:::*";
 const KEY: &str = "arn:aws:kms:REGION:ACCOUNT:key/NAME";
 const ENTITY: &str = "arn:aws:iam::ACCOUNT:KIND/NAME";
@@ -27,7 +27,7 @@ const ENTITY_KINDS: [&str; 7] = [
 
 impl Checker<'_> {
     pub(super) fn check_resources(&mut self) {
-        let (resources, before) = (&self.statement.resources, self.warnings.len());
+        let (resources, warnings_before) = (&self.statement.resources, self.warnings.len());
         let element = if resources.is_negated {
             "NotResource"
         } else {
@@ -50,7 +50,7 @@ impl Checker<'_> {
                 self.check_exists(element, &owner, resources.is_negated);
             }
         }
-        if self.warnings.len() == before
+        if self.warnings.len() == warnings_before
             && !resources.is_negated
             && !self.statement.actions.is_negated
         {
@@ -147,9 +147,9 @@ fn is_entity(name: &str) -> bool {
 }
 
 fn is_key_arn(text: &str, region: &str) -> bool {
-    let own = ["arn", "aws", "kms", region, "*", "key/*"].map(Pattern::glob);
-    let mut parts = text.splitn(6, ':').map(Pattern::glob).zip(own);
-    text.contains("${") || parts.all(|(given, own)| own.may_overlap(&given))
+    let expected = ["arn", "aws", "kms", region, "*", "key/*"].map(Pattern::glob);
+    let mut parts = text.splitn(6, ':').map(Pattern::glob).zip(expected);
+    text.contains("${") || parts.all(|(given, expected)| expected.may_overlap(&given))
 }
 
 /// Returns the resource forms that a pattern can match.
@@ -163,7 +163,7 @@ pub(super) fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str>
         (KEY, overlaps("arn:aws:kms:*")),
         (ENTITY, overlaps("arn:aws:iam::*")),
         (STORE, is_for_all),
-        (EITHER, overlaps(ANY_S3)),
+        (BUCKET_OR_OBJECT, overlaps(ANY_S3)),
     ];
     forms
         .into_iter()
@@ -180,7 +180,7 @@ pub(super) fn form_for(action: &str) -> &'static str {
         _ => match ActionTarget::of(action) {
             Some(ActionTarget::Bucket) => BUCKET,
             Some(ActionTarget::Object) => OBJECT,
-            None => EITHER,
+            None => BUCKET_OR_OBJECT,
         },
     }
 }

@@ -43,10 +43,10 @@ impl KeysInFlight {
     /// Returns the bytes received for all these keys. A key counts with at most its size, even if
     /// its download was repeated.
     pub(super) fn received_bytes(&self) -> u64 {
-        let of_key = |(bytes, received): &(u64, Arc<AtomicU64>)| {
+        let capped_bytes = |(bytes, received): &(u64, Arc<AtomicU64>)| {
             received.load(Ordering::Relaxed).min(*bytes)
         };
-        self.0.iter().map(of_key).sum()
+        self.0.iter().map(capped_bytes).sum()
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_estimate_ignores_a_jump_and_forgets_a_fast_start() {
+    fn the_estimate_ignores_the_largest_step_and_old_samples() {
         let mut forecast = Forecast::default();
         let mut left = |second: u64, done| forecast.update(second * 1000, done, 10_000);
         assert_eq!(
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_count_until_their_key_does() {
+    fn received_bytes_count_until_the_key_is_popped() {
         let mut ahead = KeysInFlight::default();
         ahead.push(100).store(40, Ordering::Relaxed);
         ahead.push(10).store(25, Ordering::Relaxed);

@@ -77,13 +77,13 @@ impl Engine {
             // A *stamp* identifies one run of MinIO. This extra record holds the stamp of the run
             // after which the setting was last merged.
             let stamp_key = format!("after-return:{}", setting.name);
-            let settled = SeenSetting {
+            let current_stamp = SeenSetting {
                 there: Some(source.stamp().to_owned()),
                 ..SeenSetting::default()
             };
             let sync = SettingSync {
                 is_after_return: source.returned_ms().is_some()
-                    && seen.get(&stamp_key) != Some(&settled),
+                    && seen.get(&stamp_key) != Some(&current_stamp),
                 engine: self,
                 source,
                 setting,
@@ -92,7 +92,7 @@ impl Engine {
             match retrying(TransferError::is_brief, |_| sync.run()).await? {
                 MergeResult::Agreed(base) => {
                     if sync.base != Some(&base) || sync.is_after_return {
-                        let stamp_key = sync.is_after_return.then_some((stamp_key, settled));
+                        let stamp_key = sync.is_after_return.then_some((stamp_key, current_stamp));
                         seen.extend(stamp_key);
                         seen.insert(setting.name.to_owned(), base);
                         self.metadata
@@ -107,7 +107,7 @@ impl Engine {
                 MergeResult::Accepted => {}
                 MergeResult::Differs(mut reason) => {
                     if source.remote.volume.is_some() && setting.name == "policy" {
-                        if let Some(base) = sync.remove_unchanged().await? {
+                        if let Some(base) = sync.remove_imported_policy().await? {
                             seen.insert(setting.name.to_owned(), base);
                             self.metadata
                                 .save_import_settings(import.bucket, seen.clone())
@@ -158,23 +158,26 @@ impl SettingSync<'_> {
             log_once(format!("bucket {}: {note}", source.name.as_str()));
         }
         let (there, theirs) = (there.as_deref(), self.canonical_form(there.as_deref()));
-        let unchanged_there = base.filter(|it| self.canonical_form(it.there.as_deref()) == theirs);
-        if let Some(base) = unchanged_there.filter(|_| !is_after_return) {
+        let base_if_source_unchanged =
+            base.filter(|it| self.canonical_form(it.there.as_deref()) == theirs);
+        if let Some(base) = base_if_source_unchanged.filter(|_| !is_after_return) {
             return Ok(MergeResult::Agreed(base.clone()));
         }
         let here = engine.local_setting(source, setting).await?;
         let ours = self.canonical_form(here.as_deref());
         let mut reason = match base {
             _ if ours == theirs || setting.has_local_kms_key(here.as_deref()) => {
-                return self.agreed(there).await;
+                return self.merged_result(there).await;
             }
-            Some(base) if unchanged_there.is_some() => {
+            Some(base) if base_if_source_unchanged.is_some() => {
                 if self.canonical_form(base.here.as_deref()) == ours {
                     return Ok(MergeResult::Agreed(base.clone()));
                 }
                 "it was changed here before MinIO ran again".to_owned()
             }
-            None if there.is_none() && !setting.is_risky() => return self.agreed(there).await,
+            None if there.is_none() && !setting.is_risky() => {
+                return self.merged_result(there).await;
+            }
             None => "it differs, and either side may have changed it".to_owned(),
             Some(base) if self.canonical_form(base.here.as_deref()) != ours => {
                 if source
@@ -196,8 +199,8 @@ impl SettingSync<'_> {
                 EARLIER_DOCUMENT.to_owned()
             }
             Some(_) => match engine.store_setting(source, setting, there).await {
-                Ok(()) => return self.agreed(there).await,
-                Err(error) => refusal(error)?,
+                Ok(()) => return self.merged_result(there).await,
+                Err(error) => rejected_change_reason(error)?,
             },
         };
         match self
@@ -216,8 +219,8 @@ impl SettingSync<'_> {
                 ));
             }
             Some(Choice::There) => match engine.force_setting(source, setting, there).await {
-                Ok(_) => return self.agreed(there).await,
-                Err(error) => reason = refusal(error)?,
+                Ok(_) => return self.merged_result(there).await,
+                Err(error) => reason = rejected_change_reason(error)?,
             },
             Some(Choice::Both) => return Ok(MergeResult::Accepted),
             None => {}
@@ -229,7 +232,7 @@ impl SettingSync<'_> {
     /// changed here, and returns the new base. Called when MinIO's policy has changed and can't be
     /// taken over. The old policy only grants rights to anonymous callers, and would expose MinIO's
     /// new objects to them too.
-    async fn remove_unchanged(&self) -> Result<Option<SeenSetting>> {
+    async fn remove_imported_policy(&self) -> Result<Option<SeenSetting>> {
         let here = self.engine.local_setting(self.source, self.setting).await?;
         let is_unchanged = |base: &&SeenSetting| {
             here.is_some()
@@ -266,7 +269,7 @@ impl SettingSync<'_> {
             .await?)
     }
 
-    async fn agreed(&self, there: Option<&str>) -> Result<MergeResult> {
+    async fn merged_result(&self, there: Option<&str>) -> Result<MergeResult> {
         let here = self.engine.local_setting(self.source, self.setting).await?;
         Ok(MergeResult::Agreed(self.next_base(there, here)))
     }
@@ -284,7 +287,7 @@ impl SettingSync<'_> {
     }
 }
 
-fn refusal(error: TransferError) -> Result<String> {
+fn rejected_change_reason(error: TransferError) -> Result<String> {
     match &error {
         TransferError::Local(local) if error.is_transient() && local.status() != 501 => Err(error),
         _ => Ok(format!(

@@ -62,30 +62,31 @@ const REASON: &str =
 mod tests {
     use super::*;
 
-    const OWN: &str = "<Tag><Key>team</Key><Value>web</Value></Tag>";
+    const VALID: &str = "<Tag><Key>team</Key><Value>web</Value></Tag>";
     const RESERVED: &str = "<Tag><Key>aws:cloudformation:stack-name</Key><Value>s</Value></Tag>";
 
     #[test]
     fn a_bucket_keeps_its_other_tags() {
         let mut notes = Vec::new();
-        let mut of = |tags: &str| {
+        let mut filter_tags = |tags: &str| {
             let document = format!("<Tagging><TagSet>{tags}</TagSet></Tagging>");
             leave_out("tagging", document, &mut notes).unwrap()
         };
-        let kept = of(&format!("{RESERVED}{OWN}")).unwrap();
+        let kept = filter_tags(&format!("{RESERVED}{VALID}")).unwrap();
         assert_eq!(xml::tags(&kept).unwrap(), [("team".into(), "web".into())]);
-        assert_eq!(of(RESERVED), None);
+        assert_eq!(filter_tags(RESERVED), None);
         assert!(notes.len() == 2 && notes[0].contains("aws:cloudformation:stack-name"));
     }
 
     #[test]
-    fn a_lifecycle_rule_is_never_widened() {
+    fn a_lifecycle_rule_with_a_reserved_tag_is_dropped_entirely() {
         let rule = |tag: &str| format!("<Rule><Filter>{tag}</Filter></Rule>");
         let mut notes = Vec::new();
-        let mut of = |rules: String| leave_out("lifecycle", format!("<A>{rules}</A>"), &mut notes);
-        let kept = of(rule(RESERVED) + &rule(OWN)).unwrap();
-        assert_eq!(kept, Some(format!("<A>{}</A>", rule(OWN))));
-        assert_eq!(of(rule(RESERVED)).unwrap(), None);
+        let mut filter_rules =
+            |rules: String| leave_out("lifecycle", format!("<A>{rules}</A>"), &mut notes);
+        let kept = filter_rules(rule(RESERVED) + &rule(VALID)).unwrap();
+        assert_eq!(kept, Some(format!("<A>{}</A>", rule(VALID))));
+        assert_eq!(filter_rules(rule(RESERVED)).unwrap(), None);
         assert_eq!(notes.len(), 2);
     }
 }

@@ -103,10 +103,10 @@ impl Setting {
         ["lifecycle", "policy"].contains(&self.name)
     }
 
-    /// Returns whether the local document `here` sets a default KMS key. That key is kept, because
+    /// Returns whether the local document `local_document` sets a default KMS key. That key is kept, because
     /// the source's keys can't be imported.
-    pub(super) fn has_local_kms_key(self, here: Option<&str>) -> bool {
-        self.name == "encryption" && here.is_some_and(|it| it.contains("aws:kms"))
+    pub(super) fn has_local_kms_key(self, local_document: Option<&str>) -> bool {
+        self.name == "encryption" && local_document.is_some_and(|it| it.contains("aws:kms"))
     }
 
     /// Parses the document into the S3 operation that stores it.

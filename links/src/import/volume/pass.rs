@@ -135,7 +135,7 @@ impl VolumePass {
         &self,
         sync: &KeySync<'_>,
     ) -> Result<Option<Vec<Summary>>> {
-        if self.released_ms.is_none() || has_record(sync).await? {
+        if self.released_ms.is_none() || has_recorded_difference(sync).await? {
             return Ok(None);
         }
         let versions = self
@@ -155,7 +155,7 @@ impl VolumePass {
         let (engine, source) = (sync.engine, sync.source);
         require_stopped(&self.volume.recent_activity().await?)?;
         // Without versioning here, the older versions were never copied.
-        if has_record(sync).await? || !source.is_versioned && verified.len() > 1 {
+        if has_recorded_difference(sync).await? || !source.is_versioned && verified.len() > 1 {
             return Ok(Outcome::default());
         }
         let problem = |reason: String| Outcome {
@@ -224,7 +224,7 @@ impl Engine {
             return Ok(());
         };
         let mut seen = self.metadata.import_settings(import.bucket).await?;
-        let of_bytes = |bytes| Quota {
+        let byte_quota = |bytes| Quota {
             bytes,
             objects: None,
         };
@@ -240,7 +240,9 @@ impl Engine {
                 .await??
                 .quota_bytes(),
         };
-        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(imported_bytes) {
+        if current == byte_quota(bytes)
+            || !current.is_none() && current != byte_quota(imported_bytes)
+        {
             return Ok(());
         }
         if let Some(bytes) = bytes {
@@ -251,7 +253,7 @@ impl Engine {
         }
         Ok(self
             .metadata
-            .set_quota(&import.name, of_bytes(bytes))
+            .set_quota(&import.name, byte_quota(bytes))
             .await?)
     }
 }
@@ -268,7 +270,7 @@ async fn damage_of_key(sync: &KeySync<'_>) -> Result<Option<String>> {
     Ok(first)
 }
 
-async fn has_record(sync: &KeySync<'_>) -> Result<bool> {
+async fn has_recorded_difference(sync: &KeySync<'_>) -> Result<bool> {
     let (pair, subject) = (
         Pair::import(sync.source.bucket),
         Subject::Key(sync.key.to_owned()),

@@ -332,22 +332,22 @@ impl Engine {
     }
 
     async fn written_after_finish(&self, import: &Import) -> Result<Option<String>> {
-        let (mut first, mut count, mut next) = (Vec::new(), 0, Some(PassCursor::default()));
+        let (mut named_keys, mut count, mut next) = (Vec::new(), 0, Some(PassCursor::default()));
         while let Some(cursor) = next {
             let page = self.late_writes(import.clone(), cursor).await?;
             count += page.keys.len();
             let keys = page.keys.into_iter().map(|it| it.key);
-            first.extend(keys.take(MAX_NAMED_KEYS - first.len()));
+            named_keys.extend(keys.take(MAX_NAMED_KEYS - named_keys.len()));
             next = page.next;
         }
-        first.extend(
+        named_keys.extend(
             (count > MAX_NAMED_KEYS).then(|| format!("and {} more", count - MAX_NAMED_KEYS)),
         );
         Ok((count > 0).then(|| format!(
             "MinIO wrote to bucket {0} after its import had finished, and has the only copy of: {1}. Start MinIO on another \
              port, copy them here with a client, and delete them there. `holdfast admin import stop {0} --yes` gives them up",
             import.name,
-            first.join(", ")
+            named_keys.join(", ")
         )))
     }
 
@@ -414,10 +414,11 @@ impl Engine {
     /// Scans all folders of a link's volume for data that verification does not cover.
     #[boxed]
     pub async fn volume_leftovers(&self, link: &str) -> Result<Leftovers> {
-        let is_own = |name: &str| name.starts_with("_holdfast") || name.starts_with(".holdfast");
+        let belongs_to_holdfast =
+            |name: &str| name.starts_with("_holdfast") || name.starts_with(".holdfast");
         let volume = self.volume_at(link).await?;
         Ok(volume
-            .run_blocking(move |it| it.leftovers(is_own))
+            .run_blocking(move |it| it.leftovers(belongs_to_holdfast))
             .await??)
     }
 

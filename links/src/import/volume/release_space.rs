@@ -126,7 +126,7 @@ impl Engine {
         let volume = (source.remote.volume.as_ref()).ok_or(TransferError::Changed)?;
         let (region, drives) = (self.metadata.region(), self.gateway.blobs().drives());
         let disks = volume.run_blocking(move |it| SharedDisks::find(it.folders(), &drives));
-        let (disks, main) = (disks.await?, policy.schemes_in(region)[0].layout);
+        let (disks, main_layout) = (disks.await?, policy.schemes_in(region)[0].layout);
         let (mut survey, mut next) = (BucketSurvey::default(), Some(PassCursor::default()));
         while let Some(cursor) = next {
             let mut page = Page::join(&source, &self.metadata, &cursor).await?;
@@ -154,11 +154,11 @@ impl Engine {
                 let planned = missing.iter().filter(|it| it.size > 0);
                 let planned = planned.map(|it| layout_and_raw_size(&policy, region, it).0.m());
                 let parity = planned.chain(self.stored_parity(state).await?).min();
-                if let Some((here, there)) = parity.zip(footprint.parity)
-                    && usize::from(here) < there
+                if let Some((local_parity, minio_parity)) = parity.zip(footprint.parity)
+                    && usize::from(local_parity) < minio_parity
                 {
                     survey.weaker_keys += 1;
-                    survey.minio_parity = survey.minio_parity.max(there);
+                    survey.minio_parity = survey.minio_parity.max(minio_parity);
                 }
                 let space = &mut survey.space;
                 let freed = match record.is_none() && footprint.versions == listed.len() {
@@ -169,7 +169,7 @@ impl Engine {
                     .into_iter()
                     .map(|it| layout_and_raw_size(&policy, region, it).1)
                     .sum();
-                let reserved = raw_bytes(main, missing_bytes(listed, state));
+                let reserved = raw_bytes(main_layout, missing_bytes(listed, state));
                 add_key(space, copy, reserved, freed);
             }
             next = page.next;
@@ -290,11 +290,11 @@ fn forecast(
     // Also check each drive separately. A drive takes at most one fragment of each object, so a
     // large disk can't make up for a small one.
     let share = (space.copy_bytes + slack).div_ceil(scheme.layout.width().into());
-    let at_end = |drive: &Drive| {
+    let placeable_bytes = |drive: &Drive| {
         let freed = space.freed_bytes.get(&drive.id.to_string());
         share.min(drive.usable_bytes() + freed.copied().unwrap_or(0))
     };
-    let unplaced = (space.copy_bytes + slack).saturating_sub(in_pool().map(at_end).sum());
+    let unplaced = (space.copy_bytes + slack).saturating_sub(in_pool().map(placeable_bytes).sum());
     let missing = needed.saturating_sub(free).max(unplaced);
     SpaceForecast {
         copy_bytes: space.copy_bytes,
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_needs_its_growth_and_its_largest_key_less_the_files_that_are_copied() {
+    fn needed_space_is_growth_plus_largest_key_minus_already_copied_files() {
         let (same, compressed, copied) = ((20, [10, 10]), (20, [1, 1]), (0, [50, 50]));
         assert_eq!(missing_mib([15, 15], &[same; 5]), 0);
         assert_eq!(missing_mib([5, 5], &[same; 5]), 20 + 9 - 10);

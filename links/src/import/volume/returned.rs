@@ -191,7 +191,7 @@ impl KeySync<'_> {
         })
     }
 
-    async fn mark(&self, stamp: &str, sighting: RecordReason) -> Result<()> {
+    async fn mark(&self, stamp: &str, reason: RecordReason) -> Result<()> {
         let mark_version =
             Version::at_source(self.source.bucket, self.key, VersionId(MARK.to_owned()));
         let seen = SourceState {
@@ -200,7 +200,7 @@ impl KeySync<'_> {
         };
         let metadata = &self.engine.metadata;
         Ok(metadata
-            .record_import_seen(&mark_version, seen, sighting)
+            .record_import_seen(&mark_version, seen, reason)
             .await?)
     }
 
@@ -329,11 +329,11 @@ impl KeySync<'_> {
         let hidden = conflict.theirs.iter().filter(|it| {
             (it.is_current || it.version_id.is_null()) && !conflict.copied.contains(&it.version_id)
         });
-        let mut all: Vec<_> = hidden
+        let mut seen_versions: Vec<_> = hidden
             .map(|it| (it.clone(), SourceState::from(it)))
             .collect();
-        all.extend(conflict.relabelled.clone());
-        for (version, seen) in all {
+        seen_versions.extend(conflict.relabelled.clone());
+        for (version, seen) in seen_versions {
             let metadata = &self.engine.metadata;
             (metadata.record_import_seen(&version, seen, RecordReason::Latest)).await?;
         }
@@ -354,9 +354,9 @@ impl KeyConflict {
     fn difference(&self, key: &str, record: Option<&DifferenceRecord>) -> Difference {
         let listed: Vec<_> = self.theirs.iter().map(listed_fields).collect();
         let labels: Vec<_> = self.relabelled.iter().map(|it| &it.1).collect();
-        let there = format!("{MARK}{}", digest(&json!([listed, labels])));
-        let kept =
-            record.filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&there));
+        let minio_digest = format!("{MARK}{}", digest(&json!([listed, labels])));
+        let kept = record
+            .filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&minio_digest));
         let current = self.current.as_ref().map(|it| it.uid.to_string());
         Difference {
             subject: Subject::Key(key.to_owned()),
@@ -364,14 +364,14 @@ impl KeyConflict {
             reason: self.reason().to_owned(),
             fingerprint: match kept {
                 Some(record) => record.difference.fingerprint.clone(),
-                None => there + &digest(&json!([current, self.removed.len()])),
+                None => minio_digest + &digest(&json!([current, self.removed.len()])),
             },
         }
     }
 
     fn reason(&self) -> &'static str {
-        let is_here = self.current.as_ref().is_some_and(|it| !it.is_delete_marker);
-        match (is_here, current_etag(&self.theirs).is_some()) {
+        let exists_here = self.current.as_ref().is_some_and(|it| !it.is_delete_marker);
+        match (exists_here, current_etag(&self.theirs).is_some()) {
             (false, true) => "it was deleted here before MinIO ran again, and MinIO has it",
             (true, false) if self.is_replaced => {
                 "it was written here before MinIO ran again, and MinIO does not have it"

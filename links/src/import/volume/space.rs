@@ -75,7 +75,7 @@ impl Engine {
     /// Sets the function that measures free space. Imports from MinIO's volume wait until this is
     /// called.
     pub fn measure_room_with(&self, gauge: RoomGauge) {
-        let _first_one_stays = self.remotes.space.gauge.set(gauge);
+        let _ignored_if_already_set = self.remotes.space.gauge.set(gauge);
     }
 }
 

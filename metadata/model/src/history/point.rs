@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_has_one_alias_however_it_is_written() {
+    fn all_spellings_of_a_time_give_the_same_alias() {
         for text in [
             "20261226t091500z",
             "20261226T091500Z",
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_can_be_split_from_an_alias_and_is_never_a_time() {
+    fn names_that_are_ambiguous_in_an_alias_or_look_like_times_are_rejected() {
         assert_eq!(
             Point::parse("run-7").unwrap().alias("a--b"),
             "a--b--run-7-s3alias"

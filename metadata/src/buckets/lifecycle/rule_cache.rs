@@ -83,7 +83,7 @@ mod tests {
     use crate::buckets::lifecycle::LifecycleFilter;
 
     #[test]
-    fn it_keeps_the_rules_in_use_within_its_bound() {
+    fn the_cache_stays_within_its_limit_and_keeps_entries_in_use() {
         let cache = RuleCache::new(LifecycleDay::REAL);
         let rule = LifecycleRule {
             id: "r".to_owned(),

@@ -47,8 +47,8 @@ pub async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
 /// `NotFound`; `SourceChanged` if the policy was changed since the caller read it.
 #[command(shapes_new_bytes)]
 pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
-    let now = locked(tx, &policy.name).await?;
-    if now.generation + 1 != policy.generation {
+    let stored = lock_exclusive(tx, &policy.name).await?;
+    if stored.generation + 1 != policy.generation {
         return Err(MetadataError::SourceChanged);
     }
     let detail = crate::engine::apply::json(&policy)?;
@@ -63,7 +63,7 @@ pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
         let regions = policy.regions.iter();
         regions.map(|named| named.region.clone()).collect()
     };
-    if names(&now) != names(&policy) || now.filters != policy.filters {
+    if names(&stored) != names(&policy) || stored.filters != policy.filters {
         backfill::restart_all(tx).await?;
     }
     Ok(())
@@ -75,7 +75,7 @@ pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
 /// `NotFound`.
 #[command]
 pub async fn delete_policy(tx: &mut Tx<'_>, name: &str) -> Result<PolicyUse> {
-    locked(tx, name).await?;
+    lock_exclusive(tx, name).await?;
     let bucket = tx
         .fetch_one(
             "SELECT name FROM buckets WHERE policy = $1 ORDER BY name LIMIT 1",
@@ -112,7 +112,7 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
     Statement::new("SELECT detail FROM policies WHERE name = $1", values![name])
 }
 
-async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
+async fn lock_exclusive(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
     let row = locks::lock_and_fetch(tx, Lock::policy(name).exclusive(), by_name(name)).await?;
     row.ok_or(MetadataError::NotFound("policy"))?.json(0)
 }

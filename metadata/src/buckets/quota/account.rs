@@ -83,11 +83,11 @@ pub(crate) fn read_remaining_quota(row: &Row, first: usize) -> Result<RemainingQ
     })
 }
 
-/// Fails if adding `more` would exceed the account's quota. Reads the totals again, because this
+/// Fails if adding `added` would exceed the account's quota. Reads the totals again, because this
 /// transaction may have freed something since it read the bucket, such as the parts of an upload.
-pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, more: Usage) -> Result<()> {
+pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, added: Usage) -> Result<()> {
     let AccountUsage { quota, used } = account_usage(tx, account).await?;
-    match quota.exceeded_by("account", used, more) {
+    match quota.exceeded_by("account", used, added) {
         Some(over) => Err(MetadataError::OverQuota(over)),
         None => Ok(()),
     }

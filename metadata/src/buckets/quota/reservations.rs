@@ -29,7 +29,7 @@ struct Entry {
     transaction: u64,
     bucket: BucketId,
     account: AccountId,
-    more: Usage,
+    amount: Usage,
 }
 
 /// One transaction's handle on the ledger. Dropping it releases the transaction's reservations.
@@ -56,10 +56,10 @@ pub(super) struct QuotaDemand {
 }
 
 impl QuotaDemand {
-    pub(super) const fn single_write(more: Usage) -> Self {
+    pub(super) const fn single_write(amount: Usage) -> Self {
         Self {
-            in_bucket: more,
-            in_account: more,
+            in_bucket: amount,
+            in_account: amount,
         }
     }
 }
@@ -83,8 +83,8 @@ impl Reservations {
         }
     }
 
-    /// Reserves `more`, ordered after all earlier reservations.
-    pub(super) fn reserve(&self, bucket: &Bucket, more: Usage, is_member: bool) -> Reservation {
+    /// Reserves `amount`, ordered after all earlier reservations.
+    pub(super) fn reserve(&self, bucket: &Bucket, amount: Usage, is_member: bool) -> Reservation {
         let mut reservation = Reservation {
             number: 0,
             is_member,
@@ -98,7 +98,7 @@ impl Reservations {
                 transaction: self.transaction,
                 bucket: bucket.id,
                 account: bucket.owner,
-                more,
+                amount,
             });
             // Only a release wakes the waiting writes.
             false
@@ -124,8 +124,8 @@ impl Reservations {
         let in_bucket = earlier.clone().filter(|it| it.bucket == own.bucket);
         let in_account = earlier.filter(|it| it.account == own.account);
         let needed = QuotaDemand {
-            in_bucket: in_bucket.map(|it| it.more).fold(own.more, sum),
-            in_account: in_account.map(|it| it.more).fold(own.more, sum),
+            in_bucket: in_bucket.map(|it| it.amount).fold(own.amount, sum),
+            in_account: in_account.map(|it| it.amount).fold(own.amount, sum),
         };
         drop(entries);
         (needed, async move {
@@ -140,7 +140,7 @@ impl Drop for Reservations {
             let before = entries.len();
             let own = entries.extract_if(.., |it| it.transaction == self.transaction);
             let mut released = self.ledger.released.lock();
-            *released = own.map(|it| it.more).fold(*released, sum);
+            *released = own.map(|it| it.amount).fold(*released, sum);
             entries.len() < before
         });
     }

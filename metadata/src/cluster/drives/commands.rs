@@ -34,11 +34,11 @@ pub(crate) async fn set_duty(
             values![number],
         )
         .await?;
-    let now = row.ok_or(MetadataError::NotFound("drive"))?.text(0)?;
-    if !from.iter().any(|duty| duty.as_str() == now) {
+    let current_duty = row.ok_or(MetadataError::NotFound("drive"))?.text(0)?;
+    if !from.iter().any(|duty| duty.as_str() == current_duty) {
         return Ok(false);
     }
-    if now == to.as_str() {
+    if current_duty == to.as_str() {
         return Ok(true);
     }
     let now_ms = tx.now_ms();
@@ -91,12 +91,12 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
 
 /// Stores an operator's settings for the workers with one name.
 #[command]
-pub async fn put_worker_settings(tx: &mut Tx<'_>, orders: WorkerSettingsChange) -> Result<()> {
+pub async fn put_worker_settings(tx: &mut Tx<'_>, change: WorkerSettingsChange) -> Result<()> {
     let WorkerSettingsChange {
         name,
         pace_percent,
         paused,
-    } = &orders;
+    } = &change;
     tx.execute(
         "INSERT INTO worker_orders (name, pace_percent, paused) VALUES ($1, $2, $3) \
          ON CONFLICT (name) DO UPDATE SET pace_percent = COALESCE($4, worker_orders.pace_percent), \

@@ -31,16 +31,16 @@ impl Apply for TakeLease {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseResponse> {
         // Read without a lock, so that a process waiting for the lease does not block the holder's
         // commands.
-        if let Some(seen) = read_row(tx, &self.name).await? {
+        if let Some(current) = read_row(tx, &self.name).await? {
             let now_ms = tx.database_now_ms().await?;
-            if self.kept == Some(seen.generation) && self.keep(tx, now_ms).await? {
+            if self.kept == Some(current.generation) && self.keep(tx, now_ms).await? {
                 return Ok(LeaseResponse::Ours {
-                    generation: seen.generation,
-                    since_ms: seen.since_ms,
+                    generation: current.generation,
+                    since_ms: current.since_ms,
                 });
             }
-            if !self.may_take(&seen, now_ms) {
-                return Ok(seen.refusal(now_ms));
+            if !self.may_take(&current, now_ms) {
+                return Ok(current.refusal(now_ms));
             }
         }
         tx.execute(
@@ -224,9 +224,9 @@ impl LeaseTerm {
             );
             let lock = Lock::lease(&self.name).share();
             let row = locks::lock_and_fetch(tx, lock, generation).await?;
-            let now = row.map(|row| row.number(0)).transpose()?;
+            let current_generation = row.map(|row| row.number(0)).transpose()?;
             let is_held = match self.task {
-                _ if now != Some(self.generation) => false,
+                _ if current_generation != Some(self.generation) => false,
                 Some(task) => move_tasks::table::hold(tx, task).await?,
                 None => true,
             };

@@ -48,7 +48,7 @@ pub async fn issue_marks(
     for (sql, is_first) in [(&ISSUE_FIRST, true), (&ISSUE_NEXT, false)] {
         let rows: Vec<_> = (requests.iter())
             .filter(|it| (it.record.issued == 0) == is_first)
-            .map(|it| listed_request(it, tx.now_ms()))
+            .map(|it| request_row(it, tx.now_ms()))
             .collect();
         if !rows.is_empty() {
             let rows = list(rows)?;
@@ -79,7 +79,7 @@ const REQUEST: &[Column] = &[
     Column::Number("is_behind"),
 ];
 
-fn listed_request(request: &MarkRequest, now_ms: u64) -> (String, u64, u64, u64, u64, u64, u8) {
+fn request_row(request: &MarkRequest, now_ms: u64) -> (String, u64, u64, u64, u64, u64, u8) {
     (
         hex::encode(request.drive.as_bytes()),
         request.record.issued,

@@ -22,11 +22,11 @@ impl Metadata {
         // commits. Such a promotion causes a hold, during which S3 requests are refused. The flag
         // is cleared only if it was set before the query, because only then is the query sure to
         // see the hold.
-        let found = self.found_promoted().filter(|it| it.load(Ordering::SeqCst));
+        let promoted_flag = self.found_promoted().filter(|it| it.load(Ordering::SeqCst));
         let records = run_query!(self.reader, queries::records())?;
         *self.inner.hold.write() = records.as_ref().and_then(|it| it.hold);
-        if let Some(found) = found {
-            found.store(false, Ordering::SeqCst);
+        if let Some(promoted_flag) = promoted_flag {
+            promoted_flag.store(false, Ordering::SeqCst);
         }
         Ok(records)
     }

@@ -47,14 +47,14 @@ fn read_epoch(row: &Row) -> Result<MarkRecords> {
         parsed.transpose()
     };
     let (id, claim) = Claim::parse_row(&row.text(0)?).ok_or_else(corrupt)?;
-    let until_reconciled = match number(2)?.and(row.optional_text(3)?).as_deref() {
+    let hold_until_reconciled = match number(2)?.and(row.optional_text(3)?).as_deref() {
         Some(PROMOTED) => Some(Hold::Promoted),
         Some("true") => Some(Hold::Outdated),
         _ => None,
     };
     Ok(MarkRecords {
         hold: match row.number(4)? {
-            0 => until_reconciled,
+            0 => hold_until_reconciled,
             1 => Some(Hold::NoDrives),
             _ => Some(Hold::Empty),
         },
@@ -112,12 +112,12 @@ pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> R
     if mutant::active(Mutant::DeleteBeforeMarkCheck) {
         return Ok(true);
     }
-    let Some(own) = epoch(tx).await? else {
+    let Some(database) = epoch(tx).await? else {
         return Ok(false);
     };
-    Ok(own.claim == Claim::Held
-        && own.epoch.may_use(mark.epoch)
-        && (own.epoch.id != mark.epoch.id || mark.counter <= issued(tx, drive).await?))
+    Ok(database.claim == Claim::Held
+        && database.epoch.may_use(mark.epoch)
+        && (database.epoch.id != mark.epoch.id || mark.counter <= issued(tx, drive).await?))
 }
 
 /// Returns the lowest id of the `count` blobs in this region that precede `end`, or `None` if there

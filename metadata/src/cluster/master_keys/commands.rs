@@ -112,9 +112,9 @@ pub(crate) async fn lock_unretired_key(tx: &mut Tx<'_>, key: &str) -> Result<()>
 #[command]
 pub async fn rewrap(tx: &mut Tx<'_>, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
     lock_unretired_key(tx, to).await?;
-    let mut done = 0;
+    let mut stored_count = 0;
     for rewrapped in &keys {
-        done += blobs::rewrap(tx, rewrapped, to).await?;
+        stored_count += blobs::rewrap(tx, rewrapped, to).await?;
     }
-    Ok(done)
+    Ok(stored_count)
 }

@@ -50,8 +50,8 @@ pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     // Under this lock, a joining process is either seen here or sees the new choice.
     tx.run_sequentially(&[Lock::wrapping_key().exclusive()])
         .await?;
-    let facts = KeyInventory::read(tx).await?;
-    if let Some(key) = facts.replacement() {
+    let inventory = KeyInventory::read(tx).await?;
+    if let Some(key) = inventory.replacement() {
         register_master_keys(tx, vec![key.clone()]).await?;
         put_setting(tx, SETTING, &key).await?;
     }
@@ -129,15 +129,15 @@ impl KeyInventory {
         let missing = needed.filter(|key| !own.has_master_key(&key.name));
         // Processes of the previous release report no keys, so no key can be agreed on while they
         // run. Each process then wraps with its newest key that is already registered.
-        let is_old = |own: &&String| {
+        let is_registered = |own: &&String| {
             self.known
                 .iter()
                 .filter(in_use)
                 .any(|key| key.name == **own)
         };
-        let old = || own.master_keys.iter().flatten().find(is_old);
+        let newest_registered = || own.master_keys.iter().flatten().find(is_registered);
         MasterKeysInUse {
-            wraps: self.decided.as_ref().or_else(old).cloned(),
+            wraps: self.decided.as_ref().or_else(newest_registered).cloned(),
             missing: missing.map(|key| key.name.clone()).collect(),
         }
     }
@@ -145,10 +145,10 @@ impl KeyInventory {
 
 /// Returns the key that wraps from now on: the newest key that all processes have. `held` lists the
 /// keys of each process, newest first.
-fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k str> {
+fn choose<'k>(current: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k str> {
     let all_have = |key: &str| held.iter().all(|keys| keys.iter().any(|own| own == key));
-    if before.is_some_and(|key| !all_have(key)) {
-        return before;
+    if current.is_some_and(|key| !all_have(key)) {
+        return current;
     }
     let mut newest = held
         .iter()
@@ -157,7 +157,7 @@ fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k st
         // The processes may list their keys in different orders. Change the key only if all agree
         // on which shared key is the newest.
         Some(key) if newest.all(|other| other == Some(key)) => Some(key),
-        _ => before,
+        _ => current,
     }
 }
 
@@ -192,7 +192,7 @@ mod tests {
     use super::choose;
 
     #[test]
-    fn the_newest_that_all_have_wraps() {
+    fn the_newest_key_that_all_processes_have_is_chosen() {
         let (old, new, newer) = ("old", "new", "newer");
         for (before, held, after) in [
             (None, vec![vec![new, old]], Some(new)),

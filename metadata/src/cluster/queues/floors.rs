@@ -112,7 +112,7 @@ impl FloorTracker {
     /// Raises the floors after a poll. A floor stays below every position at which a running
     /// transaction could still insert a row.
     pub(crate) fn advance(&mut self, observation: &Observation) {
-        let (now, before) = (observation.sequences, self.unsettled);
+        let (current, previous) = (observation.sequences, self.unsettled);
         let history = observation.first.history;
         if history != self.floors.history
             || self.since.get_or_insert_with(Instant::now).elapsed() > LIFETIME
@@ -121,9 +121,10 @@ impl FloorTracker {
             self.floors.history = history;
             return;
         }
-        self.times.advance(&observation.times, now.next_transaction);
-        if before.next_transaction <= observation.oldest_running {
-            (self.settled, self.unsettled) = (before, now);
+        self.times
+            .advance(&observation.times, current.next_transaction);
+        if previous.next_transaction <= observation.oldest_running {
+            (self.settled, self.unsettled) = (previous, current);
         }
         self.floors = Floors {
             changes: observation.first.changes.min(observation.oldest_running),

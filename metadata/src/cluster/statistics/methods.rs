@@ -24,8 +24,8 @@ impl Metadata {
         limit: u64,
     ) -> Result<CountedBytes> {
         let (mut counted, mut rows) = (CountedBytes::default(), 0);
-        let may_have_some = |it: &&BucketSpace| it.has_versioning && it.version_bytes > 0;
-        for bucket in buckets.iter().filter(may_have_some) {
+        let may_have_noncurrent = |it: &&BucketSpace| it.has_versioning && it.version_bytes > 0;
+        for bucket in buckets.iter().filter(may_have_noncurrent) {
             let (mut next, mut bytes) = (Some(Position::default()), 0);
             while let Some(after) = next.as_ref().filter(|_| rows < limit) {
                 let page = run_query!(

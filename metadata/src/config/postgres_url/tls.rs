@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_and_default_files_count_where_the_url_is_silent() {
+    fn variables_and_default_files_apply_unless_the_url_overrides_them() {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join(".postgresql")).unwrap();
         std::fs::write(home.path().join(".postgresql/root.crt"), "").unwrap();

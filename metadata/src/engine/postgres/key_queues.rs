@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_turn_counts_for_all_that_wait_behind_it() {
+    async fn members_behind_a_stalled_turn_have_no_unstalled_wait() {
         let queues = &KeyQueues::default();
         let writes = [(0, 900), (1, 900), (2, 1100), (3, 500), (4, 500), (3000, 0)];
         let moving_ms = writes.map(|(arrival_ms, turn_ms)| async move {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn only_writers_of_the_same_key_wait_and_nothing_is_left_behind() {
+    fn only_writers_of_the_same_key_wait_and_empty_queues_are_removed() {
         let queues = KeyQueues::default();
         let first = queues.wait_for(vec!["a", "a"]).now_or_never().unwrap();
         assert!(queues.wait_for(vec!["b", "a"]).now_or_never().is_none());

@@ -313,12 +313,12 @@ impl LeaderState {
             return Admission::Refuse(CUT_OFF.to_owned());
         }
         if let Some((absence, since)) = &view.absence {
-            let (reason, may_end) = match absence {
+            let (reason, is_temporary) = match absence {
                 Absence::Unusable(reason) => return Admission::Refuse(reason.clone()),
                 Absence::Offline(reason) => (*reason, self.waits_for_leader()),
                 Absence::Unconfirmed => (UNCONFIRMED, true),
             };
-            return if may_end && since.elapsed() < FAILOVER_TIMEOUT {
+            return if is_temporary && since.elapsed() < FAILOVER_TIMEOUT {
                 Admission::Wait(reason)
             } else {
                 Admission::Refuse(reason.to_owned())
@@ -747,16 +747,16 @@ impl LeaderState {
 
     /// Replaces the warnings, logs those that are new, and sets the pool's share of the server's
     /// connections.
-    pub(super) fn warn(&self, checked: SettingsReport) {
-        let warnings = checked.warnings;
+    pub(super) fn warn(&self, report: SettingsReport) {
+        let warnings = report.warnings;
         self.view.send_modify(|view| {
             for warning in warnings.iter().filter(|it| !view.warnings.contains(it)) {
                 tracing::warn!("{warning}");
             }
             view.warnings = warnings;
-            view.lacks_standby = checked.lacks_standby;
+            view.lacks_standby = report.lacks_standby;
             if let Some(leader) = &view.leader {
-                leader.pool.set_share(checked.pool_share);
+                leader.pool.set_share(report.pool_share);
             }
         });
     }

@@ -92,22 +92,23 @@ impl LocalReads {
         mode: ReadMode,
         token: Option<SessionToken>,
     ) -> Option<(Arc<Replica>, Option<Duration>)> {
-        let (bound, floor) = match (mode, token) {
+        let (max_staleness, min_position) = match (mode, token) {
             (ReadMode::Strong, _) | (ReadMode::Session, None) => return None,
-            (ReadMode::Bounded(bound), token) => (Some(bound), token),
+            (ReadMode::Bounded(max_staleness), token) => (Some(max_staleness), token),
             (ReadMode::Session | ReadMode::Local, token) => (None, token),
         };
-        let floor = match floor {
+        let min_position = match min_position {
             Some(token) => Some(token.position?),
             None => None,
         };
         let replica = self.replica()?;
         let mut state = *replica.state();
-        let leader_seen = self.observations.lock().samples.back().map(|(at, _)| *at);
+        let leader_seen_at = self.observations.lock().samples.back().map(|(at, _)| *at);
         let mut pauses = CATCH_UP_PAUSES_MS.into_iter();
         loop {
             let staleness = state.complete_until.map(|moment| moment.elapsed());
-            let is_within = |bound| staleness.is_some_and(|staleness| staleness <= bound);
+            let is_within =
+                |max_staleness| staleness.is_some_and(|staleness| staleness <= max_staleness);
             let Progress {
                 position,
                 is_standby,
@@ -117,18 +118,20 @@ impl LocalReads {
             // The log position of a server that is not a standby includes commits that are not
             // visible yet.
             if (prefers_leader && self.shared.leader_state.is_ready())
-                || (!is_standby && floor.is_some())
+                || (!is_standby && min_position.is_some())
             {
                 return None;
             }
             // The leader is unavailable, so the check above has passed. Still refuse a standby that
             // was already too stale when the leader was last seen.
-            if let Some(leader_seen) = leader_seen
-                && leader_seen.duration_since(state.complete_until?) > MAX_STALENESS_WITH_LEADER
+            if let Some(leader_seen_at) = leader_seen_at
+                && leader_seen_at.duration_since(state.complete_until?) > MAX_STALENESS_WITH_LEADER
             {
                 return None;
             }
-            if bound.is_none_or(is_within) && floor.is_none_or(|floor| position.includes(floor)) {
+            if max_staleness.is_none_or(is_within)
+                && min_position.is_none_or(|min_position| position.includes(min_position))
+            {
                 return Some((replica, staleness));
             }
             match pauses.next()? {
@@ -141,13 +144,13 @@ impl LocalReads {
 
     fn record(&self, replica: &Replica, progress: Progress) -> ReplicaState {
         let observations = self.observations.lock();
-        let at = progress.position;
+        let position = progress.position;
         // Only samples of the server's own timeline count. One from an earlier timeline may come
         // from a leader that had been replaced already, and so lack writes acknowledged before its
         // time.
         let mut samples = observations.samples.iter().rev();
-        let replayed =
-            samples.find(|(_, sample)| sample.timeline == at.timeline && at.includes(*sample));
+        let replayed = samples
+            .find(|(_, sample)| sample.timeline == position.timeline && position.includes(*sample));
         let mut state = replica.state();
         state.progress = progress;
         state.complete_until = state

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_warning_is_heard_whatever_is_logged() {
+    async fn a_warning_is_captured_regardless_of_log_settings() {
         let silent = tracing::subscriber::NoSubscriber::default();
         let _silence = tracing::subscriber::set_default(silent);
         for _ in 0..2 {

@@ -192,7 +192,7 @@ impl Pool {
         slot: OwnedSemaphorePermit,
     ) -> PooledConnection {
         let (loan, silent) = self.state.lock().loans.begin(open.backend);
-        let ticket = LoanGuard {
+        let loan_guard = LoanGuard {
             pool: Arc::clone(self),
             loan,
             silent,
@@ -201,7 +201,7 @@ impl Pool {
             _place: None,
         };
         PooledConnection {
-            borrowed: Some((open, ticket)),
+            borrowed: Some((open, loan_guard)),
             cleanup: Cleanup::Ping,
         }
     }
@@ -331,7 +331,7 @@ impl PooledConnection {
     /// Returns the signal that the connection is silent. Await it concurrently with each statement,
     /// which would otherwise never return.
     pub(super) fn silent(&self) -> Arc<SilenceSignal> {
-        self.ticket().silent.clone()
+        self.loan_guard().silent.clone()
     }
 
     pub(super) fn with_prepared_writes(&mut self) -> (&mut PgConnection, &mut PreparedWrites) {
@@ -342,16 +342,16 @@ impl PooledConnection {
     /// Holds a client's queue slot until the connection is free again, which may be after the
     /// client has disconnected.
     pub(super) fn with_queue_place(mut self, place: Option<QueuePlace>) -> Self {
-        if let Some((_, ticket)) = &mut self.borrowed {
-            ticket._place = place;
+        if let Some((_, loan_guard)) = &mut self.borrowed {
+            loan_guard._place = place;
         }
         self
     }
 
     /// Exempts the connection from the check for silent connections.
     pub(super) fn allow_pauses(&self) {
-        let ticket = self.ticket();
-        ticket.pool.state.lock().loans.end(ticket.loan);
+        let loan_guard = self.loan_guard();
+        loan_guard.pool.state.lock().loans.end(loan_guard.loan);
     }
 
     /// Begins a transaction that reads one snapshot, and is rolled back when the connection is
@@ -371,8 +371,8 @@ impl PooledConnection {
 
     /// Closes a connection whose COMMIT has an unknown outcome.
     pub(super) fn close_after_commit(mut self) {
-        if let Some((_, mut ticket)) = self.borrowed.take()
-            && let Some(orphan) = &mut ticket.orphan
+        if let Some((_, mut loan_guard)) = self.borrowed.take()
+            && let Some(orphan) = &mut loan_guard.orphan
         {
             orphan.has_sent_commit = true;
         }
@@ -382,9 +382,9 @@ impl PooledConnection {
     /// than a snapshot.
     pub(crate) fn return_to_pool(mut self) {
         if self.cleanup != Cleanup::RollBack
-            && let Some((open, ticket)) = self.borrowed.take()
+            && let Some((open, loan_guard)) = self.borrowed.take()
         {
-            ticket.return_to_pool(open);
+            loan_guard.return_to_pool(open);
         }
     }
 
@@ -396,7 +396,7 @@ impl PooledConnection {
         }
     }
 
-    fn ticket(&self) -> &LoanGuard {
+    fn loan_guard(&self) -> &LoanGuard {
         &self.borrowed.as_ref().expect(BORROWED).1
     }
 }
@@ -417,11 +417,11 @@ impl DerefMut for PooledConnection {
 
 impl Drop for PooledConnection {
     fn drop(&mut self) {
-        if let Some((open, ticket)) = self.borrowed.take()
+        if let Some((open, loan_guard)) = self.borrowed.take()
             && self.cleanup != Cleanup::Close
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(ticket.clean_up(open, self.cleanup));
+            runtime.spawn(loan_guard.clean_up(open, self.cleanup));
         }
     }
 }

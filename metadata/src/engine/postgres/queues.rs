@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_a_share_and_the_process_passes() {
+    fn clients_are_limited_to_their_slots_and_the_process_bypasses_the_queue() {
         let queue = ClientQueue::new(4);
         let enter = |requester: Requester| queue.enter(&requester).now_or_never();
         let places = [(); 3].map(|()| enter(Requester::Clients).unwrap());
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_of_reads_is_admitted_but_no_standing_or_endless_queue() {
+    fn a_burst_of_reads_is_admitted_unless_it_lasts_too_long_or_is_too_large() {
         for (waiting, age_secs, admits) in [(1500, 3, true), (1500, 10, false), (3000, 3, false)] {
             let (queue, now) = (ClientQueue::for_reads(16), Instant::now() + READ_BURST);
             let mut backlog = queue.backlog.lock();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_sets_with_many_members_are_no_short_queue() {
+    fn members_of_sets_count_towards_the_queue_length() {
         for (hold_ms, in_sets, admits) in [(3000, 10, true), (3000, 300, false), (80, 300, true)] {
             let mut backlog = Backlog::new(3);
             (0..15).for_each(|_| backlog.record(Duration::from_millis(hold_ms)));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn two_stalls_are_no_overload() {
+    fn two_stalls_do_not_count_as_overload() {
         let mut backlog = Backlog::new(3);
         (0..20).for_each(|_| backlog.record(Duration::from_millis(1)));
         (0..6).for_each(|_| backlog.record(Duration::from_secs(20)));

@@ -166,9 +166,9 @@ impl RunningStatement {
 
     async fn run_set(self, sql: &'static str, set: Arc<OpenSet>) {
         let _ = timeout(self.0.read_sets.pause(), set.full.notified()).await;
-        let loan = self.0.connection(&Requester::Clients).await;
+        let borrowed = self.0.connection(&Requester::Clients).await;
         let members = self.0.read_sets.close(sql, &set);
-        match self.send(loan, &members).await {
+        match self.send(borrowed, &members).await {
             // One member's values may have caused the error, so retry each member alone.
             Err(MetadataError::Database(_)) if members.len() > 1 => {
                 join_all(members.into_iter().map(|it| self.run_individually(it))).await;
@@ -178,18 +178,18 @@ impl RunningStatement {
     }
 
     async fn run_individually(&self, member: Member) {
-        let (loan, members) = (self.0.connection(&Requester::Clients).await, vec![member]);
-        let results = self.send(loan, &members).await;
+        let (borrowed, members) = (self.0.connection(&Requester::Clients).await, vec![member]);
+        let results = self.send(borrowed, &members).await;
         respond(members, results);
     }
 
     /// Runs the members' lookups as one statement, and returns a result for each.
     async fn send(
         &self,
-        loan: Result<(Arc<Leader>, PooledConnection)>,
+        borrowed: Result<(Arc<Leader>, PooledConnection)>,
         members: &[Member],
     ) -> Result<Vec<RowsWithGeneration>> {
-        let (leader, mut connection) = loan?;
+        let (leader, mut connection) = borrowed?;
         // Check the leader again. Members have joined since it was chosen, and it may have stopped
         // being trusted as the leader before they did.
         let current = self

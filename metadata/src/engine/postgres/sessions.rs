@@ -29,9 +29,11 @@ impl PostgresEngine {
 
     /// Waits until the leader shows all that a session has seen.
     pub(crate) async fn catch_up(&self, token: SessionToken) -> Result<()> {
-        if let Some(leader_state) = token.position {
+        if let Some(session_position) = token.position {
             let leader = self.shared.position(&Requester::Clients).await?;
-            if leader_state.system == leader.system && leader_state.timeline > leader.timeline {
+            if session_position.system == leader.system
+                && session_position.timeline > leader.timeline
+            {
                 let reason = "the session has seen a newer PostgreSQL leader than this process has";
                 return Err(MetadataError::Unavailable(reason.to_owned()));
             }

@@ -79,15 +79,16 @@ impl Shared {
     ) -> Attempt {
         // A connection that is left inside a transaction must not be reused.
         connection.close_on_drop();
-        let mut buffers = leader.has_standby_rule()
+        let mut should_buffer = leader.has_standby_rule()
             && deadline > Instant::now() + MIN_TIME_TO_BUFFER
             && work.buffers_writes()
             && self.buffers_writes();
         let ended = loop {
-            let running = self.run_once(&leader, &mut connection, &mut work, buffers, deadline);
+            let running =
+                self.run_once(&leader, &mut connection, &mut work, should_buffer, deadline);
             match running.await {
                 Some(ended) => break ended,
-                None => buffers = false,
+                None => should_buffer = false,
             }
         };
         let must_pause = matches!(work, Work::One(_))
@@ -111,14 +112,14 @@ impl Shared {
         leader: &Leader,
         connection: &mut PooledConnection,
         work: &mut Work<'_>,
-        buffers: bool,
+        should_buffer: bool,
         deadline: Instant,
     ) -> Option<TransactionEnd> {
         let silent = connection.silent();
         let (connection, prepared) = connection.with_prepared_writes();
         let mut tx = self.engine_context.tx(Connection::Postgres(connection));
         tx.reservations = Some(Arc::new(Reservations::new(&self.ledger)));
-        if buffers {
+        if should_buffer {
             tx.buffer_writes(prepared);
         }
         let applying: BoxFuture<'_, _> = match work {
@@ -249,7 +250,7 @@ fn after_abort(abort_cause: AbortCause) -> Attempt {
 }
 
 pub(super) fn after_rollback(error: MetadataError) -> Attempt {
-    let again = match &error {
+    let is_retryable = match &error {
         MetadataError::Database(error) => {
             sql_state(error).is_some_and(|state| state.starts_with("40"))
         }
@@ -257,7 +258,7 @@ pub(super) fn after_rollback(error: MetadataError) -> Attempt {
     };
     match error {
         error if error.is_lock_timeout() => Attempt::LockTimedOut(error),
-        error if again => Attempt::Conflicted(error),
+        error if is_retryable => Attempt::Conflicted(error),
         // The connection broke, or the server is shutting down or has become a standby.
         error @ MetadataError::Unavailable(_) => Attempt::Disconnected(error),
         error => Attempt::Failed(error),

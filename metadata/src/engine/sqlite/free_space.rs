@@ -37,8 +37,8 @@ pub(crate) fn is_disk_full(error: &sqlx::Error) -> bool {
 /// `None` if there is free space, or if the trial write fails for another reason.
 pub(crate) async fn lack(path: &Path) -> Option<String> {
     let path = path.to_owned();
-    let tried = tokio::task::spawn_blocking(move || try_to_write(&path)).await;
-    tried.ok().flatten()
+    let trial_result = tokio::task::spawn_blocking(move || try_to_write(&path)).await;
+    trial_result.ok().flatten()
 }
 
 fn try_to_write(database: &Path) -> Option<String> {
@@ -83,10 +83,10 @@ fn file_system_of(file: &Path) -> PathBuf {
         .unwrap_or_else(|| PathBuf::from("/"));
     let device = |folder: &Path| folder.metadata().ok().map(|found| found.dev());
     let mut found = folder.as_path();
-    while let Some(above) = found.parent()
-        && device(above) == device(found)
+    while let Some(parent) = found.parent()
+        && device(parent) == device(found)
     {
-        found = above;
+        found = parent;
     }
     found.to_owned()
 }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_system_is_named_by_where_it_is_mounted() {
+    fn a_file_system_is_identified_by_its_mount_point() {
         assert_eq!(
             file_system_of(Path::new("/proc/self/db")),
             Path::new("/proc")
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_can_be_written_has_room() {
+    fn a_writable_folder_is_not_reported_as_full() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(try_to_write(&folder.path().join("db")), None);
         assert_eq!(folder.path().read_dir().unwrap().count(), 0);

@@ -134,8 +134,8 @@ impl Writer {
     async fn change_quorums(&mut self) {
         while let Some(next) = self.manager().and_then(|it| it.next_quorums()) {
             let (job, outcome) = Job::new(next.clone());
-            let (mut group, (_, mut no_others)) = (vec![job], FairQueue::new());
-            self.commit_group(&mut group, &mut no_others).await;
+            let (mut group, (_, mut empty_queue)) = (vec![job], FairQueue::new());
+            self.commit_group(&mut group, &mut empty_queue).await;
             drop(group);
             match (outcome.await, self.manager()) {
                 (Ok(Ok(())), Some(manager)) => manager.adopt(next).await,

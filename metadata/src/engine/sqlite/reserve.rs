@@ -75,12 +75,12 @@ impl Reserve {
         let Some(free) = self.run_blocking(Self::allocate_or_release).await else {
             return is_low;
         };
-        let enough = if is_low || was_allocated {
+        let required_bytes = if is_low || was_allocated {
             2 * self.bytes
         } else {
             self.bytes
         };
-        self.is_released() && free.saturating_add(unused) < enough
+        self.is_released() && free.saturating_add(unused) < required_bytes
     }
 
     fn len(&self) -> Option<u64> {
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_is_made_once_given_up_once_and_never_without_room() {
+    async fn the_reserve_is_allocated_only_with_free_space_and_released_once() {
         let folder = tempfile::tempdir().unwrap();
         let database = folder.path().join("db");
         let reserve = Reserve::beside(&database, 1 << 20);

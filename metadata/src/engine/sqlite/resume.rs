@@ -120,10 +120,10 @@ impl Writer {
             .await
             .map_err(|_| unavailable("timed out waiting for readers to close the metadata file"))?;
         let only_connection = self.files.connect_writer().map_err(unavailable)?;
-        let found = Position::of_writer(&only_connection)?;
+        let position = Position::of_writer(&only_connection)?;
         self.connection = Some(only_connection);
         self.stopped = Some(Stop::Log);
-        if self.journal.is_some() || found == self.position {
+        if self.journal.is_some() || position == self.position {
             self.files.open_readers();
         }
         Ok(())
@@ -153,9 +153,9 @@ impl Journal {
         connection: &Embedded,
     ) -> Result<(), String> {
         if let Some(record) = &self.unapplied_record {
-            let found = Position::of_writer(connection);
-            let found = found.map_err(|error| error.to_string())?;
-            if found.mark == record.before {
+            let position = Position::of_writer(connection);
+            let position = position.map_err(|error| error.to_string())?;
+            if position.mark == record.before {
                 let mut recovery = files.connect().await.map_err(|error| error.to_string())?;
                 let redone = redo_group(&mut recovery, self.capture.schema(), record).await;
                 let _closed = recovery.close().await;
@@ -164,11 +164,11 @@ impl Journal {
                     group = record.position.group,
                     "replayed a commit group from the journal"
                 );
-            } else if found != record.position {
+            } else if position != record.position {
                 return Err(format!(
                     "the database is at commit group {}, which does not match the journal's \
                      history",
-                    found.group
+                    position.group
                 ));
             }
         }

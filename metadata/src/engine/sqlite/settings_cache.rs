@@ -111,7 +111,7 @@ mod tests {
     use super::{Policy, SettingsCache};
 
     #[test]
-    fn a_row_that_was_read_before_or_during_a_change_is_not_kept() {
+    fn a_row_that_was_read_before_or_during_a_change_is_not_cached() {
         let rule = SizeRule::new("4+2".parse().unwrap());
         let policy = Policy::new("p".to_owned(), rule, FailureDomain::Drive);
         let cache = SettingsCache::default();

@@ -252,7 +252,7 @@ impl Writer {
         let Some(connection) = self.connection.as_mut() else {
             return true;
         };
-        let steps = GroupPositions {
+        let positions = GroupPositions {
             before: self.position,
             next: Position {
                 group: self.position.group + 1,
@@ -267,9 +267,9 @@ impl Writer {
             low_space_message: self.free_space.low_space_message.as_deref(),
         };
         let journal = self.journal.as_mut();
-        match apply_group(&mut tx, group, jobs, &steps, journal, context).await {
+        match apply_group(&mut tx, group, jobs, &positions, journal, context).await {
             GroupOutcome::Committed => {
-                self.position = steps.next;
+                self.position = positions.next;
                 if let Some(journal) = &mut self.journal {
                     journal.unapplied_record = None;
                 }
@@ -297,7 +297,7 @@ impl Writer {
                 let full = MetadataError::NoSpace("the database is full".to_owned());
                 self.stop_after(full).await;
                 // Now that the reserve is released, there may be space to replay the group.
-                if self.make_ready().await.is_ok() && self.position == steps.next {
+                if self.make_ready().await.is_ok() && self.position == positions.next {
                     group.iter_mut().for_each(|job| job.committed());
                 } else {
                     fail_unknown(group);
@@ -316,7 +316,7 @@ impl Writer {
             }
             GroupOutcome::Unknown(error) => {
                 tracing::error!(%error, commands = group.len(), "a COMMIT failed: its outcome is unknown");
-                self.resolve_group(group, &steps.next).await;
+                self.resolve_group(group, &positions.next).await;
             }
         }
         true
@@ -364,13 +364,13 @@ impl Writer {
 
 impl Journal {
     /// Makes the transaction's changes durable on the journal's drives.
-    async fn write(&mut self, steps: &GroupPositions) -> Result<(), JournalFailure> {
+    async fn write(&mut self, positions: &GroupPositions) -> Result<(), JournalFailure> {
         let captured = self.capture.take();
         let captured = captured.map_err(|error| JournalFailure::NotWritten(error.into()))?;
         let record = Record {
-            position: steps.next,
+            position: positions.next,
             term: self.manager.term(),
-            before: steps.before.mark,
+            before: positions.before.mark,
             count: captured.count,
             changes: captured.changes,
         };
@@ -408,7 +408,7 @@ async fn apply_group(
     tx: &mut Tx<'_>,
     group: &mut Vec<Box<Job>>,
     jobs: &mut FairQueue,
-    steps: &GroupPositions,
+    positions: &GroupPositions,
     journal: Option<&mut Journal>,
     GroupContext {
         guard,
@@ -452,7 +452,7 @@ async fn apply_group(
     }
     match total_changes(tx) {
         Ok(after) if after == before => {
-            return match commit(tx, steps).await {
+            return match commit(tx, positions).await {
                 GroupOutcome::Committed => GroupOutcome::Unchanged,
                 other => other,
             };
@@ -460,7 +460,7 @@ async fn apply_group(
         Ok(_) => {}
         Err(error) => return roll_back(tx, error).await,
     }
-    let text = steps.next.text();
+    let text = positions.next.text();
     let marked = tx
         .execute(
             "INSERT INTO meta (name, value) VALUES ('last_group', $1) \
@@ -478,8 +478,8 @@ async fn apply_group(
         tokio::time::sleep(MUTANT_DELAY).await;
     }
     match journal {
-        None => commit(tx, steps).await,
-        Some(journal) => match journal.write(steps).await {
+        None => commit(tx, positions).await,
+        Some(journal) => match journal.write(positions).await {
             // From here on the group counts as committed, whatever COMMIT returns.
             Ok(()) => match tx.control("COMMIT").await {
                 Ok(()) => GroupOutcome::Committed,
@@ -534,7 +534,7 @@ async fn roll_back(tx: &mut Tx<'_>, error: MetadataError) -> GroupOutcome {
     }
 }
 
-async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> GroupOutcome {
+async fn commit(tx: &mut Tx<'_>, positions: &GroupPositions) -> GroupOutcome {
     match tx.control("COMMIT").await {
         Ok(()) => GroupOutcome::Committed,
         // Only BUSY leaves the transaction intact.
@@ -549,7 +549,7 @@ async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> GroupOutcome {
                 Some(connection) => Position::of_writer(connection).ok(),
                 None => None,
             };
-            if found == Some(steps.before) {
+            if found == Some(positions.before) {
                 GroupOutcome::Broken(error.into())
             } else {
                 GroupOutcome::Unknown(error)

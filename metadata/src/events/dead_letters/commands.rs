@@ -83,7 +83,7 @@ impl Apply for ApplyDeadLetterAction {
                         number: last.number.saturating_sub(1),
                         ..*last
                     };
-                    if self.range(tx, before, *last).await? == 0 {
+                    if self.apply_to_range(tx, before, *last).await? == 0 {
                         return Err(MetadataError::NotFound("dead letter"));
                     }
                 }
@@ -92,19 +92,24 @@ impl Apply for ApplyDeadLetterAction {
                     next: None,
                 })
             }
-            LetterSelection::After(after) => self.page(tx, *after).await,
+            LetterSelection::After(after) => self.apply_to_page(tx, *after).await,
         }
     }
 }
 
 impl ApplyDeadLetterAction {
-    async fn page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<ActionResult> {
+    async fn apply_to_page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<ActionResult> {
         let rows = tx
             .fetch(
                 "SELECT transaction_id, change_number FROM dead_letters \
                  WHERE webhook = $1 AND (transaction_id, change_number) > ($2, $3) \
                  ORDER BY transaction_id, change_number LIMIT $4",
-                values![&self.webhook, after.transaction, after.number, PAGE],
+                values![
+                    &self.webhook,
+                    after.transaction,
+                    after.number,
+                    LETTERS_PER_PAGE
+                ],
             )
             .await?;
         let Some(last) = rows.last() else {
@@ -115,13 +120,18 @@ impl ApplyDeadLetterAction {
         };
         let last = last.change_cursor(0)?;
         Ok(ActionResult {
-            count: self.range(tx, after, last).await?,
-            next: (rows.len() == PAGE).then_some(last),
+            count: self.apply_to_range(tx, after, last).await?,
+            next: (rows.len() == LETTERS_PER_PAGE).then_some(last),
         })
     }
 
     /// Applies the action to the letters after `after`, up to and including `last`.
-    async fn range(&self, tx: &mut Tx<'_>, after: ChangeCursor, last: ChangeCursor) -> Result<u64> {
+    async fn apply_to_range(
+        &self,
+        tx: &mut Tx<'_>,
+        after: ChangeCursor,
+        last: ChangeCursor,
+    ) -> Result<u64> {
         let now_ms = tx.now_ms();
         let webhook = &self.webhook;
         let (from, to) = (after, last);
@@ -170,10 +180,10 @@ pub async fn record_dead_letter_retry(
     tx: &mut Tx<'_>,
     webhook: &str,
     retry: DeadLetterRetry,
-    end: RetryOutcome,
+    outcome: RetryOutcome,
 ) -> Result<()> {
     let cursor = retry.letter.cursor;
-    match &end {
+    match &outcome {
         RetryOutcome::Taken => {
             tx.execute(
                 "DELETE FROM dead_letters \
@@ -205,4 +215,4 @@ pub async fn record_dead_letter_retry(
 
 /// Number of letters that one command changes. With the longest keys, one command then adds a few
 /// megabytes to the metadata's backup journal.
-const PAGE: usize = 500;
+const LETTERS_PER_PAGE: usize = 500;

@@ -133,9 +133,9 @@ impl Settings {
                     .try_for_each(|change| self.change(owner, change));
             }
             BucketAccessChange::Expect { policy, block } => {
-                let holds =
+                let is_unchanged =
                     self.0.get(POLICY) == policy.as_ref() && self.block()?.in_force == *block;
-                return holds.then_some(()).ok_or(MetadataError::IamConflict);
+                return is_unchanged.then_some(()).ok_or(MetadataError::IamConflict);
             }
             BucketAccessChange::Policy(text) => {
                 text.iter().try_for_each(|text| self.check_policy(text))?;

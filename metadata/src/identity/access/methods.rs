@@ -95,10 +95,11 @@ fn cached_context(
         access_key.map(|name| cache.get(name)).transpose()?;
     let bucket: Option<(Generation, Arc<BucketContext>)> =
         bucket.map(|name| cache.get(name)).transpose()?;
-    let ((of_caller, caller), (of_bucket, bucket)) = (caller.unzip(), bucket.unzip());
-    let generation = of_caller.or(of_bucket);
+    let ((caller_generation, caller), (bucket_generation, bucket)) =
+        (caller.unzip(), bucket.unzip());
+    let generation = caller_generation.or(bucket_generation);
     let generation =
-        generation.filter(|generation| of_bucket.is_none_or(|other| other == *generation));
+        generation.filter(|generation| bucket_generation.is_none_or(|other| other == *generation));
     Ok(Context {
         key_has_expired: false,
         generation: generation.ok_or(None)?,

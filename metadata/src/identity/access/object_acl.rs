@@ -26,7 +26,7 @@ impl Apply for SetObjectAcl {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let absent = || self.version.not_found();
+        let not_found_error = || self.version.not_found();
         let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
         let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
         // The bucket owner's private ACL is in force even while ACLs are disabled, so it needs no
@@ -44,11 +44,11 @@ impl Apply for SetObjectAcl {
             tx.pin.arrived_ms(),
         ));
         let head = tx.fetch_batch(&reads).await?.row(head);
-        let head = read_head(&head.ok_or_else(absent)?, tx.pin)?;
+        let head = read_head(&head.ok_or_else(not_found_error)?, tx.pin)?;
         // This verifies the row's checksum, so a damaged row does not get a valid one.
         let version = versions::version(tx, self.bucket, &self.key, &self.version).await?;
         if version.is_delete_marker {
-            return Err(absent());
+            return Err(not_found_error());
         }
         if self.expected.is_some_and(|uid| uid != version.uid) {
             return Err(MetadataError::SourceChanged);
@@ -76,7 +76,7 @@ pub(crate) fn common_access(
 /// Returns the grants that both ACLs give. The result equals `old` if `later` gives all grants of
 /// `old`.
 pub(crate) fn common_acl(old: &Acl, later: &Acl) -> Acl {
-    let gives = |grants: &[Grant], wanted: &Grant| {
+    let covers = |grants: &[Grant], wanted: &Grant| {
         grants.iter().any(|it| {
             let is_same = match (&it.grantee, &wanted.grantee) {
                 (Grantee::Account(a), Grantee::Account(b)) => a.id == b.id,
@@ -86,9 +86,9 @@ pub(crate) fn common_acl(old: &Acl, later: &Acl) -> Acl {
         })
     };
     let mut grants = old.grants.clone();
-    grants.retain(|it| gives(&later.grants, it));
+    grants.retain(|it| covers(&later.grants, it));
     for grant in &later.grants {
-        if gives(&old.grants, grant) && !gives(&grants, grant) {
+        if covers(&old.grants, grant) && !covers(&grants, grant) {
             grants.push(grant.clone());
         }
     }

@@ -127,14 +127,15 @@ impl TagTests {
                 let named = tags.iter().filter(|it| it.0.to_lowercase() == *name);
                 named.map(|it| (it.0.clone(), it.1.clone())).collect()
             });
-            let is_within = |inner: &Tags, outer: &Tags| {
+            let permits_no_more_than = |inner: &Tags, outer: &Tags| {
                 let is_safe = |it: &TagTest| {
                     it.permits(inner) == Some(false) || it.permits(outer) == Some(true)
                 };
                 inner == outer || tests.iter().all(is_safe)
             };
             let mut choices = [&old, &later, &none].into_iter();
-            let choice = choices.find(|it| is_within(it, &old) && is_within(it, &later));
+            let choice = choices
+                .find(|it| permits_no_more_than(it, &old) && permits_no_more_than(it, &later));
             result.retain(|it, _| !old.contains_key(it));
             result.extend(choice.unwrap_or(&later).clone());
         }
@@ -157,11 +158,11 @@ impl TagTest {
         };
         // As in the evaluation of requests, a Deny matches a tag's name in any letter case, and an
         // Allow only the exact name.
-        let seen = Vec::from_iter(tags.iter().filter(|it| *is_deny || it.0 == name));
-        if *has_variable && !seen.is_empty() {
+        let matching_tags = Vec::from_iter(tags.iter().filter(|it| *is_deny || it.0 == name));
+        if *has_variable && !matching_tags.is_empty() {
             return None;
         }
-        let value = OnlyTag(Lookup::tag(seen, name));
+        let value = OnlyTag(Lookup::tag(matching_tags, name));
         let denies = probe.possible_denies("s3:GetObject", "arn:aws:s3:::bucket/key", &value);
         Some(denies.is_empty() == *is_deny)
     }
@@ -183,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tested_tag_gets_the_value_that_permits_least() {
+    fn a_tested_tag_is_restored_with_the_most_restrictive_value() {
         // Effect, operator and value of the condition; the old, the later and the restored tag.
         for line in [
             "Allow StringEquals yes: yes no no",

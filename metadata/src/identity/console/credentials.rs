@@ -119,8 +119,8 @@ pub async fn console_credentials(
     let (account, now_ms, mut found) = (filter.account.to_string(), tx.now_ms(), Vec::new());
     let (after_kind, after_id) = after.split_once(':').unwrap_or_default();
     for kind in KINDS {
-        let left = limit - found.len();
-        if !selects_keys(filter) || kind.as_str() < after_kind || left == 0 {
+        let remaining = limit - found.len();
+        if !selects_keys(filter) || kind.as_str() < after_kind || remaining == 0 {
             continue;
         }
         // The cursor has only the first 32 characters of an id. Appending `~` makes it sort after
@@ -136,7 +136,7 @@ pub async fn console_credentials(
             filter.access_key.as_deref(),
             now_ms,
             &from,
-            left
+            remaining
         ];
         for row in tx.fetch(sql, selected).await? {
             found.push(read(kind, &row)?);

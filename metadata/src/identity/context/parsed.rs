@@ -17,18 +17,18 @@ pub(crate) struct ParsedPolicies(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    of_identities: HashMap<String, Arc<AccessPolicy>>,
-    of_buckets: HashMap<String, Arc<AccessPolicy>>,
-    of_roles: HashMap<String, Arc<AccessPolicy>>,
+    identity_policies: HashMap<String, Arc<AccessPolicy>>,
+    bucket_policies: HashMap<String, Arc<AccessPolicy>>,
+    trust_policies: HashMap<String, Arc<AccessPolicy>>,
     text_bytes: usize,
 }
 
 impl State {
     const fn of(&mut self, kind: PolicyKind) -> &mut HashMap<String, Arc<AccessPolicy>> {
         match kind {
-            PolicyKind::Identity => &mut self.of_identities,
-            PolicyKind::Bucket => &mut self.of_buckets,
-            PolicyKind::Trust => &mut self.of_roles,
+            PolicyKind::Identity => &mut self.identity_policies,
+            PolicyKind::Bucket => &mut self.bucket_policies,
+            PolicyKind::Trust => &mut self.trust_policies,
         }
     }
 }

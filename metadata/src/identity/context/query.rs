@@ -99,7 +99,7 @@ const BY_SESSION: &str = context!(
     " UNION ALL SELECT 'session', session, NULL, NULL, NULL, NULL FROM caller"
 );
 
-const BY_HOLDER: &str = context!(
+const BY_USER_OR_ROLE: &str = context!(
     "SELECT CAST('' AS TEXT) AS secret_key, CAST(NULL AS TEXT) AS sealed_secret, CAST(NULL AS TEXT) AS root_fingerprint, \
      CAST(NULL AS TEXT) AS key_limit, account_id, entity_id AS user_id, \
      CAST(NULL AS BIGINT) AS expires_ms FROM iam_entities WHERE entity_id = $1 AND kind IN ('user', 'role')"
@@ -125,11 +125,11 @@ pub(crate) async fn context(
     secrets: &Secrets,
 ) -> Result<Context> {
     let replaced_roots = secrets.replaced_roots.read().clone();
-    let mut of_session = None;
+    let mut session_parts = None;
     if access_key.is_some_and(|key| key.starts_with(SESSION_KEY_PREFIX)) {
-        of_session = Some(Parts::fetch(tx, BY_SESSION, access_key, bucket).await?);
+        session_parts = Some(Parts::fetch(tx, BY_SESSION, access_key, bucket).await?);
     }
-    let mut parts = match of_session.filter(|parts| parts.session.is_some()) {
+    let mut parts = match session_parts.filter(|parts| parts.session.is_some()) {
         Some(parts) => parts,
         None => Parts::fetch(tx, BY_KEY, access_key, bucket).await?,
     };
@@ -161,7 +161,7 @@ pub(crate) async fn user_identity(
     user_id: &str,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
-    let parts = Parts::fetch(tx, BY_HOLDER, Some(user_id), None).await?;
+    let parts = Parts::fetch(tx, BY_USER_OR_ROLE, Some(user_id), None).await?;
     Ok(parts
         .caller("", parsed, &Secrets::default())?
         .map(|caller| Arc::unwrap_or_clone(caller.identity)))
@@ -173,7 +173,7 @@ pub(crate) async fn role_identity(
     role_id: &str,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
-    let parts = Parts::fetch(tx, BY_HOLDER, Some(role_id), None).await?;
+    let parts = Parts::fetch(tx, BY_USER_OR_ROLE, Some(role_id), None).await?;
     let (Some(key), Some(account)) = (&parts.key, &parts.account) else {
         return Ok(None);
     };
@@ -268,10 +268,14 @@ impl Parts {
         let (Some(key), Some(secret)) = (&self.key, &self.secret) else {
             return Ok(None);
         };
-        let orphan = |what: &str| {
+        let missing_error = |what: &str| {
             MetadataError::Corrupt(format!("the {what} of access key {access_key} is missing"))
         };
-        let account = read_account(self.account.as_ref().ok_or_else(|| orphan("account"))?)?;
+        let account = read_account(
+            self.account
+                .as_ref()
+                .ok_or_else(|| missing_error("account"))?,
+        )?;
         let mut identity = Identity::root(account, access_key);
         identity.session = self.session.as_ref().map(SessionRecord::facts);
         match &self.session {
@@ -281,13 +285,13 @@ impl Parts {
                     SessionRights::Key | SessionRights::KeyWithin(_)
                 ) =>
             {
-                self.add_assumed(&mut identity, session, key, parsed)?;
+                self.set_role_or_federated_rights(&mut identity, session, key, parsed)?;
             }
             _ => {
                 identity.user = key.optional_json::<IamUser>(3)?.map(|it| it.user());
                 // Without this check, the key of a missing user would act as a root key.
                 if identity.user.is_none() && key.optional_text(2)?.is_some() {
-                    return Err(orphan("user"));
+                    return Err(missing_error("user"));
                 }
                 if let Some(user) = &identity.user {
                     identity.policies = self.policies(user, parsed)?;
@@ -322,7 +326,7 @@ impl Parts {
     }
 
     /// Sets the user and the rights of a role's or a federated user's session.
-    fn add_assumed(
+    fn set_role_or_federated_rights(
         &self,
         identity: &mut Identity,
         session: &SessionRecord,

@@ -60,11 +60,11 @@ pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
 /// Converts the fast fingerprints to slow ones, and removes the fingerprints from the `owner` of
 /// the console's links and jobs.
 pub(crate) async fn convert_to_slow(tx: &mut Tx<'_>) -> Result<()> {
-    overwrite_deleted(tx, "PRAGMA secure_delete = ON").await?;
+    set_secure_delete(tx, "PRAGMA secure_delete = ON").await?;
     let mut retired = lock_retired(tx).await?;
-    for at in 0..retired.len() {
-        if !Fingerprint::is_slow(&retired[at]) {
-            retired[at] = Fingerprint::from_fast(retired[at].clone()).slow(&retired);
+    for index in 0..retired.len() {
+        if !Fingerprint::is_slow(&retired[index]) {
+            retired[index] = Fingerprint::from_fast(retired[index].clone()).slow(&retired);
         }
     }
     write_retired(tx, &retired).await?;
@@ -86,12 +86,12 @@ pub(crate) async fn convert_to_slow(tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(sql, values![]).await?;
     }
     settings::commands::put_setting(tx, IN_JOURNAL, "1").await?;
-    overwrite_deleted(tx, "PRAGMA secure_delete = OFF").await
+    set_secure_delete(tx, "PRAGMA secure_delete = OFF").await
 }
 
 /// Sets `secure_delete` on SQLite. Its file may be on a data drive, and by default keeps the bytes
 /// of replaced rows.
-async fn overwrite_deleted(tx: &mut Tx<'_>, pragma: &'static str) -> Result<()> {
+async fn set_secure_delete(tx: &mut Tx<'_>, pragma: &'static str) -> Result<()> {
     if matches!(tx.dialect(), Dialect::Sqlite) {
         tx.fetch(pragma, values![]).await?;
     }

@@ -24,21 +24,24 @@ pub(crate) async fn set_root_key(
     may_revive: bool,
     secrets: Arc<Secrets>,
 ) -> Result<bool> {
-    let own = Fingerprint::of(&root.access_key, &root.secret_key);
+    let root_fingerprint = Fingerprint::of(&root.access_key, &root.secret_key);
     let mut retired = fingerprints::lock_retired(tx).await?;
     writes::replace_version(tx, None).await?;
     let rows = keys::rows(tx).await?;
     let secret_of = |row: &KeyRow| secrets.open(&row.key.access_key, &row.secret).ok();
-    let is_valid = |row: &KeyRow| {
+    let is_new_root = |row: &KeyRow| {
         row.key.is_unlimited_root()
             && row.key.access_key == root.access_key
             && match row.secret.columns().2 {
-                Some(stored) => own.matches(stored),
+                Some(stored) => root_fingerprint.matches(stored),
                 None => secret_of(row).as_ref() == Some(&root.secret_key),
             }
     };
-    let was_retired = retired.extract_if(.., |it| own.matches(it)).count() > 0;
-    if was_retired && !may_revive && !rows.iter().any(is_valid) {
+    let was_retired = retired
+        .extract_if(.., |it| root_fingerprint.matches(it))
+        .count()
+        > 0;
+    if was_retired && !may_revive && !rows.iter().any(is_new_root) {
         return Ok(false);
     }
     let mut exists = false;
@@ -47,7 +50,7 @@ pub(crate) async fn set_root_key(
         // Check the owner too, because users and other accounts can give their keys any
         // description.
         let was_root = key.has_root_owner() && key.description == root.description;
-        if was_root && is_valid(&row) {
+        if was_root && is_new_root(&row) {
             exists = true;
         } else if was_root || key.access_key == root.access_key {
             match (row.secret.columns().2, secret_of(&row)) {
@@ -62,7 +65,7 @@ pub(crate) async fn set_root_key(
         }
     }
     if !exists {
-        let fingerprint = fingerprints::stored_form(tx, &own, &retired).await?;
+        let fingerprint = fingerprints::stored_form(tx, &root_fingerprint, &retired).await?;
         let secret = secrets.store_root(tx, &root, fingerprint).await?;
         keys::insert(tx, &root, &secret).await?;
     }

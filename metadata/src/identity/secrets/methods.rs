@@ -74,15 +74,15 @@ impl Metadata {
             let is_done = self.harden_fingerprints().await?;
             (secrets.are_fingerprints_slow).store(is_done, Ordering::Relaxed);
         }
-        let Ok(to) = secrets.wrapping() else {
+        let Ok(master_key) = secrets.wrapping() else {
             return Ok(0);
         };
-        if run_query!(self.reader, resealing::pending(&secrets, &to))?.is_empty()
-            && run_query!(self.reader, registry::not_sealed_by(&secrets, &to))?.is_empty()
+        if run_query!(self.reader, resealing::pending(&secrets, &master_key))?.is_empty()
+            && run_query!(self.reader, registry::not_sealed_by(&secrets, &master_key))?.is_empty()
         {
             return Ok(0);
         }
-        run_command!(self, reseal(secrets, to))
+        run_command!(self, reseal(secrets, master_key))
     }
 
     /// Runs one step of removing the fast hashes of secrets that older releases stored. Returns

@@ -53,7 +53,7 @@ pub(crate) async fn reseal(
 ) -> Result<u64> {
     writes::replace_version(tx, None).await?;
     master_keys::commands::lock_unretired_key(tx, to.id().as_str()).await?;
-    let (first, mut done) = (AccountId::FIRST.to_string(), 0);
+    let (first_account, mut sealed_count) = (AccountId::FIRST.to_string(), 0);
     for key in pending(tx, &secrets, &to).await? {
         let (id, secret) = (&key.access_key, &key.secret);
         let text = to.seal_secret(id, secret);
@@ -68,11 +68,14 @@ pub(crate) async fn reseal(
             " THEN 'active' ELSE 'inactive' END, account_id = COALESCE(account_id, $4), \
              key_limit = COALESCE(key_limit, policy), policy = NULL, disabled = 1 WHERE access_key = $1"
         );
-        done += tx
-            .execute(sql, values![id, &text, fingerprint.as_deref(), &first])
+        sealed_count += tx
+            .execute(
+                sql,
+                values![id, &text, fingerprint.as_deref(), &first_account],
+            )
             .await?;
     }
-    Ok(done + crate::links::registry::reseal(tx, &secrets, &to).await?)
+    Ok(sealed_count + crate::links::registry::reseal(tx, &secrets, &to).await?)
 }
 
 pub(crate) async fn report(tx: &mut Tx<'_>, secrets: &Secrets) -> Result<SecretsReport> {

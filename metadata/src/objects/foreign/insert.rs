@@ -102,7 +102,7 @@ impl Apply for InsertForeign {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
-        let (foreign, (op, name, key, origin, event)) = (&self.foreign, self.write.fields());
+        let (foreign, (op, bucket_name, key, origin, event)) = (&self.foreign, self.write.fields());
         let (blob, complete) = match &self.write {
             ForeignWrite::Put(put) => (put.blob.as_ref(), None),
             ForeignWrite::Complete(complete) => (None, Some(complete)),
@@ -114,9 +114,9 @@ impl Apply for InsertForeign {
         let lock = complete
             .map(|it| locks::exclusive_upload(&it.upload))
             .or(outcomes::lock_of(blob));
-        let bucket = BucketRead::add(tx.pin, &mut reads, name, lock);
-        let open = LockKey::new(name, key, LockScope::All).add_to(tx, &mut reads);
-        let locked = LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
+        let bucket = BucketRead::add(tx.pin, &mut reads, bucket_name, lock);
+        let key_read = LockKey::new(bucket_name, key, LockScope::All).add_to(tx, &mut reads);
+        let locked = LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, key_read)?;
         let (bucket, mut target) = (&locked.bucket, locked.target(key)?);
         copying::table::check_admitted(bucket, blob)?;
         let (uid, is_marker) = (inherited_uid(), event == ChangeEvent::Marker);
@@ -144,15 +144,15 @@ impl Apply for InsertForeign {
                 .await?
             }
             Arrival::Replica { origin } => {
-                let own = links::place::replica_origin(tx, bucket.id).await?;
+                let own_origin = links::place::replica_origin(tx, bucket.id).await?;
                 // A version that was first written in this bucket and now comes back is not marked
                 // as a replica. Later changes to its tags and lock are therefore still replicated.
                 content.attributes.provenance =
-                    (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));
+                    (*origin != own_origin).then(|| Provenance::Replica(origin.as_str().into()));
                 if !is_marker {
                     content.lock = object_lock::of_new(bucket, target.head, &content.lock)?;
                 }
-                links::place::find_slot(tx, target, foreign, origin, &own).await?
+                links::place::find_slot(tx, target, foreign, origin, &own_origin).await?
             }
         };
         if let (Arrival::Import(import_position), Slot::Current { .. }) = (&foreign.arrival, &slot)
@@ -216,17 +216,17 @@ impl Apply for InsertForeign {
             writes.extend(copy_plan.stored(bytes, CopyPriority::Written, tx.now_ms()));
             writes.extend(complete.hand_over(&uid, &outcome, tx.now_ms()));
         }
-        let mut changed = slot
-            .fill(tx, target, locked.existing.as_ref(), &new, writes)
+        let mut row_counts = slot
+            .write_version(tx, target, locked.existing.as_ref(), &new, writes)
             .await?;
-        publish_checks.check(tx, &mut changed).await?;
+        publish_checks.check(tx, &mut row_counts).await?;
         Ok(published)
     }
 }
 
 impl Slot {
     /// Writes the new version at this position.
-    async fn fill(
+    async fn write_version(
         &self,
         tx: &mut Tx<'_>,
         mut target: WriteTarget<'_>,

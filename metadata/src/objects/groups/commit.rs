@@ -72,32 +72,32 @@ impl Apply for CommitGroup {
         {
             return Err(MetadataError::SourceChanged);
         }
-        let mut closing = Writes::new();
-        let recorded = Recorded::add(&mut closing, &self.op, tx.now_ms());
+        let mut final_writes = Writes::new();
+        let recorded = Recorded::add(&mut final_writes, &self.op, tx.now_ms());
         if state == GroupState::Open {
             if let Some(lost) = lost.first() {
-                return Err(refused(&lost.bytes(0)?, MetadataError::Lost));
+                return Err(error_for_key(&lost.bytes(0)?, MetadataError::Lost));
             }
             let commit = Commit {
                 policies: Policies::read(policies.map(|read| rows.take(read)))?,
                 dating: LifecycleSchedule::of(tx, &bucket).await?,
-                released: release::queue_empty(tx, KeyOrigin::OfUpload(&self.group)).await?,
+                release_entry: release::queue_empty(tx, KeyOrigin::OfUpload(&self.group)).await?,
                 bucket: &bucket,
                 origin: &self.origin,
             };
             let growth = commit.publish(tx, &writes).await?;
             quota::check(tx, &bucket, growth).await?;
-            closing.extend(quota::write(&bucket, growth));
-            closing.push(Statement::new(
+            final_writes.extend(quota::write(&bucket, growth));
+            final_writes.push(Statement::new(
                 "DELETE FROM parts WHERE upload_id = $1",
                 values![&self.group],
             ));
-            closing.push(Statement::new(
+            final_writes.push(Statement::new(
                 "UPDATE uploads SET state = 'completed', since_ms = $2 WHERE upload_id = $1",
                 values![&self.group, tx.now_ms()],
             ));
         }
-        recorded.check(&mut tx.execute_batch(&closing).await?)?;
+        recorded.check(&mut tx.execute_batch(&final_writes).await?)?;
         Ok(writes)
     }
 }
@@ -109,7 +109,7 @@ struct Commit<'c> {
     policies: Policies,
     dating: LifecycleSchedule,
     /// The id of the release queue entry that receives replaced versions.
-    released: Uuid,
+    release_entry: Uuid,
 }
 
 /// A write whose key is locked and whose condition holds.
@@ -130,13 +130,13 @@ impl<'c> Commit<'c> {
         for writes in writes.chunks(KEYS_AT_ONCE) {
             locked.extend(self.lock(tx, writes).await?);
         }
-        let cut = undo_log::read_newest(tx, self.bucket).await?;
+        let newest_snapshot_cut = undo_log::read_newest(tx, self.bucket).await?;
         for keys in locked.chunks(KEYS_AT_ONCE) {
             let (mut changes, mut statements) = (Vec::new(), Vec::new());
             for (key, part_number) in keys.iter().zip(&mut part_numbers) {
                 let change = self.change(tx, key, part_number);
-                match change.map_err(|cause| refused(key.target.key, cause))? {
-                    Some(change) => changes.push(change.after(cut)),
+                match change.map_err(|cause| error_for_key(key.target.key, cause))? {
+                    Some(change) => changes.push(change.after(newest_snapshot_cut)),
                     // The write deletes a key that does not exist. Locking that key created a row
                     // in `heads`, so queue the row for clean-up.
                     None => {
@@ -150,7 +150,7 @@ impl<'c> Commit<'c> {
             }
             for change in &changes {
                 growth = growth.plus(change.growth());
-                statements.extend(change.in_turn(tx));
+                statements.extend(change.sequential_statements(tx));
             }
             if !statements.is_empty() {
                 tx.run_sequentially(&statements).await?;
@@ -169,17 +169,17 @@ impl<'c> Commit<'c> {
         for write in writes {
             // Lock every key, even an unknown one that this group only deletes, because another
             // group may be creating it.
-            let open = LockKey::new(&self.bucket.name, &write.key, LockScope::All);
-            let key = open.add_to(tx, &mut reads);
+            let lock_request = LockKey::new(&self.bucket.name, &write.key, LockScope::All);
+            let key = lock_request.add_to(tx, &mut reads);
             let null = (self.bucket.versioning == Versioning::Suspended)
-                .then(|| reads.add(open.of_version(Some(&null)).existing()));
+                .then(|| reads.add(lock_request.of_version(Some(&null)).existing()));
             keys.push((write, key, null));
         }
         let mut rows = tx.fetch_batch(&reads).await?;
         keys.into_iter()
             .map(|(write, key, null)| {
                 self.check(write, &mut rows, key, null)
-                    .map_err(|cause| refused(&write.key, cause))
+                    .map_err(|cause| error_for_key(&write.key, cause))
             })
             .collect()
     }
@@ -245,7 +245,7 @@ impl<'c> Commit<'c> {
         part_number: u32,
     ) -> Result<Option<KeyChange<'k>>> {
         let disposal = Disposal::Queued {
-            upload: self.released,
+            upload: self.release_entry,
             part_number,
         };
         let (current, null) = (key.current.as_ref(), key.null.as_ref());
@@ -264,7 +264,7 @@ impl<'c> Commit<'c> {
 }
 
 /// Wraps an error with the key of the write that caused it.
-fn refused(key: &[u8], cause: MetadataError) -> MetadataError {
+fn error_for_key(key: &[u8], cause: MetadataError) -> MetadataError {
     MetadataError::GroupWrite {
         key: key.to_vec(),
         cause: Box::new(cause),

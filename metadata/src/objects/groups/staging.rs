@@ -170,17 +170,17 @@ impl<'s> Staging<'s> {
         };
         // The bytes of a completed upload already count against the bucket's quota, because they
         // were counted when its parts were uploaded.
-        let counted = if write.event == ChangeEvent::Complete {
+        let already_counted_bytes = if write.event == ChangeEvent::Complete {
             write.size
         } else {
             0
         };
-        let changed = uploads::commands::insert_part(
+        let row_counts = uploads::commands::insert_part(
             tx,
             &self.bucket,
             self.group,
             (&part, None),
-            counted,
+            already_counted_bytes,
             other_writes,
         )
         .await?;
@@ -190,7 +190,7 @@ impl<'s> Staging<'s> {
             etag: part.etag,
             sequence: 0,
         };
-        Ok((changed, staged))
+        Ok((row_counts, staged))
     }
 }
 

@@ -61,7 +61,7 @@ async fn delete(tx: &mut Tx<'_>, limit: usize, floor: Floor) -> Result<Reclaimed
     }
     let (mut batch, mut deletes) = (Reads::new(), Vec::new());
     for key in &keys {
-        if let Some(sequence) = key.unused_at.filter(|it| *it <= floor.sequence) {
+        if let Some(sequence) = key.unused_at_sequence.filter(|it| *it <= floor.sequence) {
             deletes.push(batch.add(key.delete_head(tx.dialect(), sequence)));
         }
         batch.extend([key.dequeue(), key.requeue(tx.now_ms())]);

@@ -82,7 +82,7 @@ macro_rules! versions {
 }
 
 /// The column with the row's key, which is also set for a common prefix.
-const KEY: usize = 15;
+const KEY_COLUMN: usize = 15;
 
 /// Returns the smallest string after all strings that start with the query's delimiter. `None` if
 /// there is no delimiter or no such string.
@@ -90,25 +90,40 @@ pub(crate) fn delimiter_successor(query: &ListQuery) -> Option<Vec<u8>> {
     successor(query.delimiter.as_deref()?)
 }
 
-/// Returns the page of objects that starts at key `from`. `behind` is the result of
+/// Returns the page of objects that starts at key `from`. `after_delimiter` is the result of
 /// `delimiter_successor`.
 pub(crate) async fn objects(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     scan: &Scan<'_>,
     from: &[u8],
-    behind: &[u8],
+    after_delimiter: &[u8],
 ) -> Result<Page<Version>> {
-    let (rest, limit) = (scan.prefix.len() + 1, scan.limit + 1);
+    let (suffix_start, limit) = (scan.prefix.len() + 1, scan.limit + 1);
     let delimiter = scan.delimiter.unwrap_or_default();
     let rows = match successor(scan.prefix) {
         Some(end) => {
-            let values = values![bucket.0, from, rest, delimiter, behind, limit, &end];
+            let values = values![
+                bucket.0,
+                from,
+                suffix_start,
+                delimiter,
+                after_delimiter,
+                limit,
+                &end
+            ];
             let sql = objects!(" WHERE first.key < $7", " AND next.key < $7");
             tx.fetch(sql, values).await?
         }
         None => {
-            let values = values![bucket.0, from, rest, delimiter, behind, limit];
+            let values = values![
+                bucket.0,
+                from,
+                suffix_start,
+                delimiter,
+                after_delimiter,
+                limit
+            ];
             tx.fetch(objects!("", ""), values).await?
         }
     };
@@ -121,15 +136,23 @@ pub(crate) async fn versions(
     bucket: BucketId,
     scan: &Scan<'_>,
     (from, older_than): (&[u8], Option<&VersionId>),
-    behind: &[u8],
+    after_delimiter: &[u8],
 ) -> Result<Page<Version>> {
-    let (rest, limit) = (scan.prefix.len() + 1, scan.limit + 1);
+    let (suffix_start, limit) = (scan.prefix.len() + 1, scan.limit + 1);
     let delimiter = scan.delimiter.unwrap_or_default();
     let id = older_than.map(|id| id.0.as_str());
     let end = successor(scan.prefix);
-    let last = end.as_deref().unwrap_or_default();
+    let end_key = end.as_deref().unwrap_or_default();
     let values = values![
-        bucket.0, from, rest, delimiter, behind, limit, id, NEWEST, last
+        bucket.0,
+        from,
+        suffix_start,
+        delimiter,
+        after_delimiter,
+        limit,
+        id,
+        NEWEST,
+        end_key
     ];
     let rows = match end {
         Some(_) => tx.fetch(versions!(" AND next.key < $9"), values).await?,
@@ -140,7 +163,7 @@ pub(crate) async fn versions(
 
 fn page(tx: &Tx<'_>, scan: &Scan<'_>, rows: &[Row]) -> Result<Page<Version>> {
     let shown = rows.iter().take(scan.limit).map(|row| {
-        let key = row.bytes(KEY)?;
+        let key = row.bytes(KEY_COLUMN)?;
         Ok(match scan.common_prefix(&key) {
             Some(common) => Entry::CommonPrefix(common.to_vec()),
             None => Entry::Item(read_listed(row)?),

@@ -61,7 +61,7 @@ pub(crate) trait Source {
     fn key(item: &Self::Item) -> &[u8];
 
     /// Returns the position after a row.
-    fn behind(item: &Self::Item) -> Position<Self::Mark>;
+    fn position_after(item: &Self::Item) -> Position<Self::Mark>;
 }
 
 /// The parameters of a listing.
@@ -170,7 +170,7 @@ impl<'q> Scan<'q> {
             }
             let items = source.fetch(tx, &from, end.as_deref(), batch).await?;
             let is_last = items.len() < batch;
-            let mut useful = 0;
+            let mut listed_items = 0;
             entries.reserve(items.len());
             let mut items = items.into_iter().peekable();
             while let Some(item) = items.next() {
@@ -190,10 +190,10 @@ impl<'q> Scan<'q> {
                         }
                     }
                     None => {
-                        useful += 1;
+                        listed_items += 1;
                         // The rows are in order, so only the next fetch needs the position.
                         if items.peek().is_none() {
-                            from = S::behind(&item);
+                            from = S::position_after(&item);
                         }
                         entries.push(Entry::Item(item));
                     }
@@ -203,7 +203,7 @@ impl<'q> Scan<'q> {
                 return Ok(false);
             }
             let remaining = self.limit + 1 - entries.len();
-            batch = (useful * 2).clamp(FIRST_BATCH.min(remaining), remaining);
+            batch = (listed_items * 2).clamp(FIRST_BATCH.min(remaining), remaining);
         }
     }
 }
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_successor_is_behind_all_with_the_prefix_and_nothing_else() {
+    fn successor_is_the_first_string_after_all_with_the_prefix() {
         assert_eq!(successor(b""), None);
         assert_eq!(successor(b"\xff\xff"), None);
         assert_eq!(successor(b"a"), Some(b"b".to_vec()));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_begins_behind_what_was_listed() {
+    fn a_page_starts_after_the_marker_and_its_common_prefix() {
         let scan = Scan::new(b"p/", Some(b"/"), 10);
         let start = |after: Option<&[u8]>| scan.start::<()>(after);
         let from = |key: &[u8]| Some(Position::From(key.to_vec()));

@@ -71,9 +71,9 @@ const ON_POSTGRES: &str = concat!(
 );
 
 /// Number of version columns.
-const VERSION: usize = 15;
+const VERSION_COLUMN_COUNT: usize = 15;
 /// The column of a slice that holds its placement's region.
-const REGION: usize = 14;
+const REGION_COLUMN: usize = 14;
 
 /// Returns the current objects for `keys`, in no particular order. An object's slice is included if
 /// it is the only slice, is at most `max_len` bytes long and has a placement in `region`.
@@ -99,8 +99,8 @@ pub(crate) async fn lookup_many(
         if version.is_delete_marker {
             continue;
         }
-        let row = row.without(VERSION);
-        let slice = match row.optional_text(REGION)? {
+        let row = row.without(VERSION_COLUMN_COUNT);
+        let slice = match row.optional_text(REGION_COLUMN)? {
             Some(_) => Some(slices::placed(tx, &row, &version.uid, region).await?),
             None => None,
         };

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_as_it_was_written_agrees_and_reads_as_before() {
+    fn an_unchanged_row_matches_its_checksum_and_still_parses() {
         let version = version();
         let row = Columns::from(&version);
         for attributes in [
@@ -179,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn the_format_stays_as_it_is() {
+    fn the_stored_format_is_stable() {
         let version = version();
         let text = checksummed_json(&Columns::from(&version), &tagged("a", "b")).unwrap();
         assert_eq!(text, r#"{"tags":{"a":"b"},"row_check":"b0bf7d9d1f811540"}"#);
     }
 
     #[test]
-    fn every_flipped_bit_of_the_attributes_is_seen_but_those_of_the_members_name() {
+    fn bit_flips_are_detected_except_in_the_checksum_member_name() {
         let version = version();
         let row = Columns::from(&version);
         let text = checksummed_json(&row, &tagged("owner", "zoe")).unwrap();
@@ -199,15 +199,15 @@ mod tests {
                 let Ok(flipped) = String::from_utf8(bytes) else {
                     continue;
                 };
-                let is_seen = !row.matches_checksum(&flipped)
+                let is_detected = !row.matches_checksum(&flipped)
                     || serde_json::from_str::<Attributes>(&flipped).is_err();
-                assert!(is_seen || name.contains(&at), "{flipped}");
+                assert!(is_detected || name.contains(&at), "{flipped}");
             }
         }
     }
 
     #[test]
-    fn every_column_counts() {
+    fn the_checksum_covers_every_immutable_column() {
         let right = version();
         let text = checksummed_json(&Columns::from(&right), &right.attributes).unwrap();
         let changes: [fn(&mut Version); 10] = [

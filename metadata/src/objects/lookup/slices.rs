@@ -173,8 +173,8 @@ pub(crate) async fn placed(
     uid: &Uuid,
     region: &Region,
 ) -> Result<PackedSlice> {
-    let is_nowhere = tx.has_regions() && row.optional_text(14)?.is_none();
-    if is_nowhere && copying::table::is_lost(tx, &row.blob(3)?).await? {
+    let has_no_placement = tx.has_regions() && row.optional_text(14)?.is_none();
+    if has_no_placement && copying::table::is_lost(tx, &row.blob(3)?).await? {
         return Err(MetadataError::Lost);
     }
     read(row, uid, region)

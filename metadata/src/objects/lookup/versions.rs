@@ -232,10 +232,10 @@ pub async fn part_digests(
         .fetch_one(sql, values![&uid, range.start, range.end - range.start])
         .await?;
     let read = |row: Row| {
-        let (etag, by_default) = (row.text(0)?, row.optional_json::<(String, _)>(2)?);
+        let (etag, default_checksum) = (row.text(0)?, row.optional_json::<(String, _)>(2)?);
         let checksums = [
             row.optional_json(1)?,
-            by_default.filter(|it| it.0 == etag).map(|it| it.1),
+            default_checksum.filter(|it| it.0 == etag).map(|it| it.1),
         ];
         Ok((etag, checksums.into_iter().flatten().collect()))
     };

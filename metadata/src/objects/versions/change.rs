@@ -156,9 +156,9 @@ impl<'c> KeyChange<'c> {
         let (mut checksummed_json, mut classes, mut copies) = (String::new(), None, None);
         let (mut removed, mut removed_lock) = (None, None);
         match kind {
-            Kind::Write(new, before, _) => {
+            Kind::Write(new, affected, _) => {
                 undo_log::check_admitted(bucket, new)?;
-                if let Some(old) = before.replaced(bucket) {
+                if let Some(old) = affected.replaced(bucket) {
                     // Only the current version becomes a fallback. If the replaced null version is
                     // noncurrent, a region that lags can still serve the previously current
                     // version, which this write does not remove.
@@ -229,9 +229,9 @@ impl<'c> KeyChange<'c> {
         if self.is_limited_by_quota() {
             quota::check(tx, self.target.bucket, self.growth()).await?;
         }
-        let changed = self.send(tx, other_writes).await?;
+        let row_counts = self.send(tx, other_writes).await?;
         self.update_lifecycle(tx).await?;
-        Ok(changed)
+        Ok(row_counts)
     }
 
     /// Like [`Self::run`], for a caller that checks the quota for several changes together. This
@@ -245,19 +245,19 @@ impl<'c> KeyChange<'c> {
         let dropped = dropped.map(|uid| SliceRemoval::add(&mut writes, uid, not_before_ms));
         writes.extend(self.writes(tx));
         writes.extend(quota::write(bucket, self.growth()));
-        let mut changed = tx.execute_batch(&writes).await?;
+        let mut row_counts = tx.execute_batch(&writes).await?;
         if let Some(dropped) = dropped {
             let key_origin = KeyOrigin::AtKey(bucket.id, key);
-            dropped.queue_rest(tx, &mut changed, key_origin).await?;
+            dropped.queue_rest(tx, &mut row_counts, key_origin).await?;
         }
         let last = self.last_writes(tx);
         tx.execute_all(&last).await?;
-        Ok(changed)
+        Ok(row_counts)
     }
 
     /// Returns the statements of [`Self::send`], so that the caller can pass those of many changes
     /// to [`Tx::run_sequentially`]. The caller updates the bucket's totals itself.
-    pub(crate) fn in_turn(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+    pub(crate) fn sequential_statements(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
         assert!(self.uid_to_free().is_none(), "the slices must be queued");
         [self.first_writes(tx), self.writes(tx), self.last_writes(tx)].concat()
     }
@@ -299,8 +299,8 @@ impl<'c> KeyChange<'c> {
     fn last_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
         let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
-            Kind::Write(_, before, dating) if before.superseded(bucket).is_some() => {
-                dating.after_new_noncurrent(tx, bucket.id, key)
+            Kind::Write(_, affected, lifecycle) if affected.superseded(bucket).is_some() => {
+                lifecycle.after_new_noncurrent(tx, bucket.id, key)
             }
             _ => Vec::new(),
         }

@@ -63,7 +63,7 @@ impl LifecycleSchedule {
 
     /// Returns the due time of a new version. `may_be_only_version` means that it may be its key's
     /// only version.
-    pub(crate) fn of_new(
+    pub(crate) fn due_ms_of_new_version(
         &self,
         key: &[u8],
         new: &NewVersion<'_>,
@@ -84,7 +84,7 @@ impl LifecycleSchedule {
     }
 
     /// Returns the due time of the version that a write makes noncurrent.
-    pub(crate) fn of_replaced(
+    pub(crate) fn due_ms_of_noncurrent(
         &self,
         key: &[u8],
         replaced: &ExistingVersion,
@@ -158,7 +158,7 @@ impl LifecycleSchedule {
             tags: None,
             state,
         };
-        date(tx, &newest.uuid(0)?, self.next_due_ms(&subject)).await
+        set_due_time(tx, &newest.uuid(0)?, self.next_due_ms(&subject)).await
     }
 
     /// Updates the due time after a version's tags changed.
@@ -195,11 +195,11 @@ impl LifecycleSchedule {
             tags: Some(tags),
             state,
         };
-        date(tx, &tagged.uid, self.next_due_ms(&subject)).await
+        set_due_time(tx, &tagged.uid, self.next_due_ms(&subject)).await
     }
 
     /// Returns the due time of a new upload.
-    pub(crate) fn of_upload(&self, key: &[u8], begun_ms: u64) -> Option<u64> {
+    pub(crate) fn due_ms_of_upload(&self, key: &[u8], begun_ms: u64) -> Option<u64> {
         let rules = self.rules.as_ref()?;
         rules
             .upload_abort_time(key, begun_ms, self.day)
@@ -212,11 +212,11 @@ impl LifecycleSchedule {
 }
 
 /// Sets a version's due time, or clears it if `due_ms` is `None`.
-pub(crate) async fn date(tx: &mut Tx<'_>, uid: &Uuid, due_ms: Option<u64>) -> Result<()> {
+pub(crate) async fn set_due_time(tx: &mut Tx<'_>, uid: &Uuid, due_ms: Option<u64>) -> Result<()> {
     tx.execute_all(&[set_lifecycle_due(uid, due_ms)]).await
 }
 
 /// Sets a version's due time unless it is already earlier. This needs no lock on the key.
-pub(crate) async fn advance(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<()> {
+pub(crate) async fn move_due_time_earlier(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<()> {
     tx.execute_all(&[advance_lifecycle_due(uid, due_ms)]).await
 }

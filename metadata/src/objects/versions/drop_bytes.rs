@@ -49,10 +49,10 @@ impl SliceRemoval {
     pub(crate) async fn queue_rest(
         self,
         tx: &mut Tx<'_>,
-        changed: &mut Counts,
+        row_counts: &mut Counts,
         key_origin: KeyOrigin<'_>,
     ) -> Result<()> {
-        let counts = self.counts.map(|count| changed.take(count));
+        let counts = self.counts.map(|count| row_counts.take(count));
         if counts.iter().any(|rows| *rows >= ROWS_AT_ONCE) {
             release::queue_rest(tx, &self.owner, key_origin).await?;
         }
@@ -120,8 +120,8 @@ pub(crate) async fn drop_or_queue(
 ) -> Result<()> {
     let mut writes = Writes::new();
     let dropped = SliceRemoval::add(&mut writes, owner, tx.garbage_not_before_ms());
-    let mut changed = tx.execute_batch(&writes).await?;
-    dropped.queue_rest(tx, &mut changed, key_origin).await
+    let mut row_counts = tx.execute_batch(&writes).await?;
+    dropped.queue_rest(tx, &mut row_counts, key_origin).await
 }
 
 /// The statements of [`drop_all`].

@@ -53,18 +53,18 @@ impl KeyChange<'_> {
         let (target, checksummed_json, at_ms) =
             (&self.target, &self.checksummed_json, head.last_modified_ms);
         match self.kind {
-            Write(new, before, dating) => {
+            Write(new, affected, lifecycle) => {
                 // The bucket replicates to other stores, which order a key's versions by date. So
                 // no two versions may have the same date.
                 if bucket.mode.has_routes {
                     writes.push(heads::advance_clock(bucket.id, key, at_ms));
                 }
-                let superseded = before.superseded(bucket);
+                let superseded = affected.superseded(bucket);
                 if let Some(old) = superseded {
-                    let due_ms = dating.of_replaced(key, old, at_ms);
+                    let due_ms = lifecycle.due_ms_of_noncurrent(key, old, at_ms);
                     writes.push(rows::make_noncurrent(&old.uid, at_ms, due_ms));
                 }
-                let due_ms = dating.of_new(key, new, at_ms, superseded.is_none());
+                let due_ms = lifecycle.due_ms_of_new_version(key, new, at_ms, superseded.is_none());
                 writes.push(rows::insert(new, target, checksummed_json, due_ms));
             }
             Remove(old, ..) | Retract(old) if !old.is_current => {}
@@ -106,7 +106,7 @@ impl KeyChange<'_> {
     pub(super) fn undo_log(&self) -> Option<Statement<'_>> {
         let gains_region = self.copies.as_ref().is_some_and(|it| !it.0.to.is_empty());
         let visible = match self.kind {
-            Write(_, before, _) => before.current.and_then(|old| old.object_uid()),
+            Write(_, affected, _) => affected.current.and_then(|old| old.object_uid()),
             Remove(old, ..) if old.is_current => old.object_uid(),
             Update(old, Tags(..) | Acl(_)) if old.is_current => Some(&old.uid),
             // The new storage class sends the object to a further region. Log the change, so that
@@ -227,7 +227,7 @@ impl KeyChange<'_> {
     pub(super) fn end_fallbacks(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let WriteTarget { bucket, key, .. } = self.target;
         let ends = match self.kind {
-            Write(new, before, _) => before
+            Write(new, affected, _) => affected
                 .replaced(bucket)
                 .is_some_and(|old| new.is_marker || !old.is_current),
             Remove(old, ..) | Retract(old) => old.version_id.is_null(),
@@ -241,7 +241,7 @@ impl KeyChange<'_> {
     /// Returns the change's effect on the bucket's totals. Delete markers don't count.
     pub(crate) fn growth(&self) -> Growth {
         let (new, old) = match self.kind {
-            Write(new, before, _) => (Some(new), before.replaced(self.target.bucket)),
+            Write(new, affected, _) => (Some(new), affected.replaced(self.target.bucket)),
             Adopt(new, _) | Inherit(new) => (Some(new), None),
             Remove(old, ..) | Retract(old) => (None, Some(old)),
             Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => (None, None),
@@ -272,16 +272,16 @@ impl KeyChange<'_> {
         let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
             Remove(old, ..) => {
-                let dating = LifecycleSchedule::of(tx, bucket).await?;
-                dating.after_removal(tx, bucket.id, key, old).await
+                let lifecycle = LifecycleSchedule::of(tx, bucket).await?;
+                lifecycle.after_removal(tx, bucket.id, key, old).await
             }
             Update(old, Tags(tags, ..)) => {
-                let dating = LifecycleSchedule::of(tx, bucket).await?;
-                dating.after_tag_change(tx, key, old, tags).await
+                let lifecycle = LifecycleSchedule::of(tx, bucket).await?;
+                lifecycle.after_tag_change(tx, key, old, tags).await
             }
             Adopt(new, _) if bucket.lifecycle_generation != 0 && !bucket.mode.is_importing() => {
-                let dating = LifecycleSchedule::of(tx, bucket).await?;
-                let mut due = dating.after_new_noncurrent(tx, bucket.id, key);
+                let lifecycle = LifecycleSchedule::of(tx, bucket).await?;
+                let mut due = lifecycle.after_new_noncurrent(tx, bucket.id, key);
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
                 tx.run_sequentially(&due).await.map(drop)
             }
@@ -356,13 +356,13 @@ pub(super) fn additional_copies(
         // No filter selects by ACL.
         Acl(_) => return None,
     };
-    let [before, mut copy_plan] = [&old.attributes, new].map(|attributes| {
+    let [old_plan, mut copy_plan] = [&old.attributes, new].map(|attributes| {
         let mut object = Candidate::new(&old.key, attributes, old.size);
         object.written_ms = written_ms;
         policies.owed(bucket, &object)
     });
     copy_plan
         .to
-        .retain(|to| before.to.iter().all(|it| it.region != to.region));
+        .retain(|to| old_plan.to.iter().all(|it| it.region != to.region));
     Some((copy_plan, StoredBytes::Version(old.uid), priority))
 }

@@ -157,20 +157,20 @@ pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
     )
 }
 
-/// Like `advance_lifecycle_due`, for the key's version that has exactly `newer` newer versions.
+/// Like `advance_lifecycle_due`, for the key's version that has exactly `newer_count` newer versions.
 /// `due_ms` is the transaction's time, so it is the same for all commands that share the
 /// transaction.
 pub(super) fn advance_lifecycle_due_of_nth(
     bucket: BucketId,
     key: &[u8],
-    newer: u64,
+    newer_count: u64,
     due_ms: u64,
 ) -> Statement<'_> {
     Statement::new(
         "UPDATE versions SET lifecycle_due_ms = $4 WHERE uid = (SELECT uid FROM versions \
          WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1 OFFSET $3) \
          AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4)",
-        values![bucket.0, key, newer, due_ms],
+        values![bucket.0, key, newer_count, due_ms],
     ).in_sets(
         "UPDATE versions SET lifecycle_due_ms = $4[1] WHERE uid = ANY(ARRAY(SELECT (SELECT uid FROM versions \
          WHERE bucket_id = $1[member] AND key = $2[member] ORDER BY sequence DESC LIMIT 1 OFFSET $3[member]) \

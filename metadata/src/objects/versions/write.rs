@@ -138,8 +138,8 @@ pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> R
     let lock = Statement::new(sql, values![bucket.0, key, now_ms, 0_u64])
         .in_sets(locked_heads!("SELECT ($1)[member] AS bucket_id"));
     let row = tx.fetch_statement(&lock).await?.pop();
-    let headless = || MetadataError::Corrupt("a key without a head".to_owned());
-    read_head(&row.ok_or_else(headless)?, tx.pin)
+    let missing_head = || MetadataError::Corrupt("a key without a head".to_owned());
+    read_head(&row.ok_or_else(missing_head)?, tx.pin)
 }
 
 /// Parses a row from [`locked_head!`].
@@ -229,12 +229,12 @@ pub(crate) async fn replace(
         // The null version, if any, is noncurrent.
         null = exact(tx, bucket.id, key, &VersionId::null()).await?;
     }
-    let dating = LifecycleSchedule::of(tx, bucket).await?;
-    let before = AffectedVersions {
+    let lifecycle = LifecycleSchedule::of(tx, bucket).await?;
+    let affected = AffectedVersions {
         current,
         null: null.as_ref(),
     };
-    let kind = Kind::Write(new, before, &dating);
+    let kind = Kind::Write(new, affected, &lifecycle);
     let change = KeyChange::new(tx, target, kind, Disposal::Now)?;
     change.run(tx, other_writes).await
 }

@@ -77,16 +77,16 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Cu
 fn read(row: &Row, debts: &mut Debts) -> Option<Placed> {
     let region = Region::parse(row.str(1).ok()?).ok()?;
     let placement = placements::read(row, 3, &region).ok()?;
-    let mut own = Vec::new();
+    let mut placement_debts = Vec::new();
     if !debts.is_empty() {
         let key = (row.blob(0).ok()?, row.text(1).ok()?, placement.generation);
-        own = debts.remove(&key).unwrap_or_default();
-        own.retain(|(debt, _)| debt.index.0 < placement.layout.width());
+        placement_debts = debts.remove(&key).unwrap_or_default();
+        placement_debts.retain(|(debt, _)| debt.index.0 < placement.layout.width());
     }
     let len = row.number(2).ok()?;
     placement.has_valid_len().then_some(Placed {
         len,
         placement,
-        debts: own,
+        debts: placement_debts,
     })
 }

@@ -24,10 +24,10 @@ use crate::repair::{BlobWithDebts, FragmentDebt};
 const PAGE: usize = 2000;
 /// If the queue has more entries than this, a walk scans the placements instead of keeping all
 /// queued ids in memory.
-const LONGEST_QUEUE: i64 = 1_000_000;
+const MAX_QUEUE_LEN: i64 = 1_000_000;
 /// Number of blobs in one update. A batch keeps SQLite's writer busy for about ten milliseconds.
-const UPDATE_SQLITE: usize = 500;
-const UPDATE_POSTGRES: usize = 4000;
+const UPDATE_BATCH_SQLITE: usize = 500;
+const UPDATE_BATCH_POSTGRES: usize = 4000;
 /// Number of sets that are interleaved in a walk over members.
 const SETS_AT_ONCE: usize = 16;
 
@@ -47,8 +47,8 @@ impl Metadata {
             return Ok(false);
         }
         let limit = match self.is_embedded() {
-            true => UPDATE_SQLITE,
-            false => UPDATE_POSTGRES,
+            true => UPDATE_BATCH_SQLITE,
+            false => UPDATE_BATCH_POSTGRES,
         };
         let floor = self.queue_floors().changed_blobs;
         self.index_blobs(limit, floor).await
@@ -70,8 +70,8 @@ impl Metadata {
     #[boxed]
     pub async fn next_sets(&self, walk: &mut SetWalk) -> Result<Vec<PlacementSet>> {
         loop {
-            let before = walk.stage;
-            walk.stage = match before {
+            let previous_stage = walk.stage;
+            walk.stage = match previous_stage {
                 Stage::Start => self.start(walk).await?,
                 Stage::Queue { after, last } => self.read_queue(walk, after, last).await?,
                 Stage::Sets { after } => self.read_sets(walk, after).await?,
@@ -84,7 +84,7 @@ impl Metadata {
             };
             // If the walk is still in the same stage, it has just read a full page or has ended.
             // Return the sets collected so far.
-            if std::mem::discriminant(&before) == std::mem::discriminant(&walk.stage) {
+            if std::mem::discriminant(&previous_stage) == std::mem::discriminant(&walk.stage) {
                 return Ok(std::mem::take(&mut walk.ready));
             }
         }
@@ -106,7 +106,7 @@ impl Metadata {
         walk.updates = state.updates;
         Ok(match state.queue {
             _ if state.backfill_after.is_some() => Stage::Scan { after: None },
-            Some((first, last)) if last - first > LONGEST_QUEUE => Stage::Scan { after: None },
+            Some((first, last)) if last - first > MAX_QUEUE_LEN => Stage::Scan { after: None },
             Some((first, last)) => Stage::Queue {
                 after: first - 1,
                 last,
@@ -330,53 +330,60 @@ impl Metadata {
         let region = first.set.sample.placement.region.clone();
         // Each set contributes at least this many members at a time. Sets that are no larger are
         // read together in one query.
-        let run = (limit / SETS_AT_ONCE).max(1);
-        let (mut page, mut small) = (Vec::new(), Vec::new());
+        let min_members_per_set = (limit / SETS_AT_ONCE).max(1);
+        let (mut page, mut small_sets) = (Vec::new(), Vec::new());
         let mut member_orders: HashMap<BlobId, MemberOrder> = HashMap::new();
-        let (mut taken, mut ranks, mut last_rank) = (0, 0, None);
+        let (mut taken, mut rank_index, mut last_rank) = (0, 0, None);
         while taken < limit
             && let Some(mut chosen) = walk.sets.pop_front()
         {
-            ranks += usize::from(last_rank.replace(chosen.rank) != Some(chosen.rank));
+            rank_index += usize::from(last_rank.replace(chosen.rank) != Some(chosen.rank));
             match chosen.set.members {
                 Members::Sample(owed) => {
                     let blob = chosen.set.sample;
-                    page.push(((ranks, 0), BlobWithDebts { blob, owed }));
+                    page.push(((rank_index, 0), BlobWithDebts { blob, owed }));
                     taken += 1;
                 }
-                Members::Indexed(id) if chosen.set.blobs <= run as u64 => {
+                Members::Indexed(id) if chosen.set.blobs <= min_members_per_set as u64 => {
                     taken += chosen.set.blobs as usize;
-                    small.push((id, ranks, chosen));
+                    small_sets.push((id, rank_index, chosen));
                 }
                 Members::Indexed(id) => {
-                    let others = walk.sets.iter().take(SETS_AT_ONCE - 1);
-                    let others = others.take_while(|it| it.rank == chosen.rank).count();
-                    let wanted = (limit / (others + 1)).max(1);
-                    let blobs = run_query!(self.reader, read::members(id, chosen.after, wanted))?;
+                    let same_rank_sets = walk.sets.iter().take(SETS_AT_ONCE - 1);
+                    let same_rank_sets = same_rank_sets
+                        .take_while(|it| it.rank == chosen.rank)
+                        .count();
+                    let member_limit = (limit / (same_rank_sets + 1)).max(1);
+                    let blobs =
+                        run_query!(self.reader, read::members(id, chosen.after, member_limit))?;
                     taken += blobs.len().max(1);
-                    member_orders
-                        .extend(blobs.iter().enumerate().map(|(at, it)| (*it, (ranks, at))));
-                    if blobs.len() == wanted {
+                    member_orders.extend(
+                        blobs
+                            .iter()
+                            .enumerate()
+                            .map(|(at, it)| (*it, (rank_index, at))),
+                    );
+                    if blobs.len() == member_limit {
                         chosen.after = blobs.last().copied();
-                        walk.sets.insert(others, chosen);
+                        walk.sets.insert(same_rank_sets, chosen);
                     }
                 }
             }
         }
-        if !small.is_empty() {
-            let ids: Vec<i64> = small.iter().map(|it| it.0).collect();
-            let max_rows = 2 * (limit + run);
+        if !small_sets.is_empty() {
+            let ids: Vec<i64> = small_sets.iter().map(|it| it.0).collect();
+            let max_rows = 2 * (limit + min_members_per_set);
             let members = run_query!(self.reader, read::members_of_several(&ids, max_rows))?;
             if members.len() == max_rows {
                 // The result hit the row limit, so one of these sets has grown since it was
                 // counted. Put the sets back, marked as large, so that each is paged separately.
-                for (_, _, mut chosen) in small.into_iter().rev() {
+                for (_, _, mut chosen) in small_sets.into_iter().rev() {
                     chosen.set.blobs = u64::MAX;
                     walk.sets.push_front(chosen);
                 }
             } else {
                 let mut next: HashMap<i64, MemberOrder> =
-                    small.iter().map(|it| (it.0, (it.1, 0))).collect();
+                    small_sets.iter().map(|it| (it.0, (it.1, 0))).collect();
                 for (set, blob) in members {
                     let member_order = next.entry(set).or_default();
                     member_orders.insert(blob, *member_order);

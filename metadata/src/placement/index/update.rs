@@ -67,9 +67,9 @@ pub(super) async fn index_blobs(tx: &mut Tx<'_>, limit: usize, floor: u64) -> Re
     let mut has_more = blobs.len() == limit;
     if let (false, Some(after)) = (has_more, state.optional_bytes(1)?) {
         let remaining = limit - blobs.len();
-        let older = take_backfill(tx, &after, remaining).await?;
-        has_more = older.len() == remaining;
-        blobs.extend(older);
+        let backfilled = take_backfill(tx, &after, remaining).await?;
+        has_more = backfilled.len() == remaining;
+        blobs.extend(backfilled);
     }
     let mut blobs: Vec<BlobId> = blobs.into_iter().flatten().collect();
     blobs.sort_unstable();
@@ -127,7 +127,7 @@ static REMOVE_MEMBERS: ListSql = ListSql::new(
     "DELETE FROM set_members WHERE blob_id {IN_LIST} RETURNING set_id, bytes",
 );
 
-static KEYS: ListSql = ListSql::new(
+static SELECT_SET_KEYS: ListSql = ListSql::new(
     &[Number("set_id")],
     "SELECT set_id, drives, damaged, layout, region FROM placement_sets WHERE set_id {IN_LIST}",
 );
@@ -145,7 +145,10 @@ async fn remove_members(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<BTreeMap<Se
     let mut deltas = BTreeMap::new();
     if !by_id.is_empty() {
         let ids = list(by_id.keys().map(|id| [*id]))?;
-        for row in tx.fetch(KEYS.text(dialect), values![&ids]).await? {
+        for row in tx
+            .fetch(SELECT_SET_KEYS.text(dialect), values![&ids])
+            .await?
+        {
             let delta = by_id.remove(&row.signed(0)?).unwrap_or_default();
             deltas.insert(read_key(&row)?, delta);
         }
@@ -167,8 +170,8 @@ fn read_key(row: &Row) -> Result<SetKey> {
 /// referred to any drive.
 async fn reject_unknown_drives(tx: &mut Tx<'_>, current: &mut [CurrentPlacement]) -> Result<()> {
     let placed = current.iter().filter_map(|it| it.placed.as_ref());
-    let named = placed.flat_map(|it| numbers(&it.placement.drives));
-    let mut unknown: HashSet<u32> = named.map(|(_, number)| number).collect();
+    let drive_numbers = placed.flat_map(|it| numbers(&it.placement.drives));
+    let mut unknown: HashSet<u32> = drive_numbers.map(|(_, number)| number).collect();
     unknown.retain(|number| tx.drives().drive(*number).is_err());
     if unknown.is_empty() {
         return Ok(());

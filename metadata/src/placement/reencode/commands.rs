@@ -92,8 +92,11 @@ impl Apply for SwitchPlacement {
         tx.execute_statement(&placements::deletion(&self.blob, region))
             .await?;
         let packed = tx.drives().pack(&self.to.drives)?;
-        let named = numbers(&packed).map(|(_, number)| number);
-        if !drives::commands::removed_among(tx, named).await?.is_empty() {
+        let drive_numbers = numbers(&packed).map(|(_, number)| number);
+        if !drives::commands::removed_among(tx, drive_numbers)
+            .await?
+            .is_empty()
+        {
             return Err(MetadataError::SourceChanged);
         }
         let last_generation = current.last_generation;

@@ -159,13 +159,15 @@ impl Apply for SaveJob {
             return Ok(state.map(|state| self.in_own_region(state)));
         };
         // A job that spans several regions is ended by the next worker that polls for a job.
-        let ends = self.done && !regions::exist_for(tx, self.number).await?;
+        let is_job_finished = self.done && !regions::exist_for(tx, self.number).await?;
         let now_ms = tx.now_ms();
         let until_ms = tx.database_now_ms().await?.saturating_add(self.lease_ms);
         let stored_state = job_state(&row.text(0)?)?;
         // A job that was cancelled in the meantime stays cancelled, and gets its final counts.
         let (state, ended_ms) = match stored_state {
-            JobState::Running | JobState::Paused if ends => (JobState::Done, Value::from(now_ms)),
+            JobState::Running | JobState::Paused if is_job_finished => {
+                (JobState::Done, Value::from(now_ms))
+            }
             JobState::Running | JobState::Paused => (stored_state, Value::Number(None)),
             JobState::Cancelled | JobState::Done => (stored_state, Value::from(now_ms)),
         };
@@ -191,11 +193,11 @@ impl Apply for SaveJob {
 impl SaveJob {
     /// Returns the job's state as this worker's region sees it: `Done` once the region has
     /// finished, even if other regions have not.
-    const fn in_own_region(&self, of_job: JobState) -> JobState {
-        if self.done && of_job.is_open() {
+    const fn in_own_region(&self, overall_state: JobState) -> JobState {
+        if self.done && overall_state.is_open() {
             JobState::Done
         } else {
-            of_job
+            overall_state
         }
     }
 }

@@ -69,8 +69,8 @@ pub(crate) async fn page(
         found = parts(tx, region, bucket, prefix, after, limit).await?;
     }
     if found.len() < limit {
-        let rest = limit - found.len();
-        found.extend(versions(tx, region, bucket, prefix, after, rest).await?);
+        let remaining = limit - found.len();
+        found.extend(versions(tx, region, bucket, prefix, after, remaining).await?);
     }
     Ok(found)
 }
@@ -268,16 +268,16 @@ impl WalkStatements {
     }
 }
 
-/// Reads a `PackedVisitedBlob` from a row whose column `at` is the slice's start.
+/// Reads a `PackedVisitedBlob` from a row whose column `start_column` is the slice's start.
 fn read_visited(
     row: &Row,
-    at: usize,
+    start_column: usize,
     region: &Region,
     key: Vec<u8>,
     cursor: Cursor,
 ) -> Result<PackedVisitedBlob> {
-    let attributes: Attributes = row.json(at + 7)?;
-    let made_by = row.optional_number(at + 6)?;
+    let attributes: Attributes = row.json(start_column + 7)?;
+    let made_by = row.optional_number(start_column + 6)?;
     Ok(PackedVisitedBlob {
         cursor,
         key,
@@ -285,9 +285,9 @@ fn read_visited(
         blob: match made_by {
             None => None,
             Some(_) => Some((
-                row.blob(at + 1)?,
-                row.number(at + 2)?,
-                placements::read(row, at + 3, region)?,
+                row.blob(start_column + 1)?,
+                row.number(start_column + 2)?,
+                placements::read(row, start_column + 3, region)?,
             )),
         },
         made_by: made_by.unwrap_or(0),

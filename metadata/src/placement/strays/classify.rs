@@ -35,7 +35,7 @@ impl Apply for ClassifyFragment {
             return Ok(FragmentClass::Surplus { elsewhere: None });
         }
         let fragment = &found.fragment;
-        let number = tx.drives().stored_number(Some(found.drive))?;
+        let drive_number = tx.drives().stored_number(Some(found.drive))?;
         let mut state = blobs::lock(tx, &fragment.blob).await?;
         if state.is_none()
             && !mutant::active(Mutant::SkipCondemn)
@@ -46,24 +46,30 @@ impl Apply for ClassifyFragment {
         }
         let placed = placements::drive_of(tx, fragment).await?;
         let (decision, is_new) = match (state.as_deref(), placed) {
-            (_, Some(placed)) if placed == number => return Ok(FragmentClass::Placed),
+            (_, Some(placed)) if placed == drive_number => return Ok(FragmentClass::Placed),
             // A generation that a re-encode has replaced is never used again.
             (Some("live"), None) if placements::is_superseded(tx, fragment).await? => (
                 FragmentClass::NewStray,
-                self.record_stray(tx, number).await?,
+                self.record_stray(tx, drive_number).await?,
             ),
             // A re-encode records its fragments before it writes them. An unrecorded fragment of a
             // later generation was therefore written after a backup that has since been restored.
             (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => (
                 FragmentClass::NewStray,
-                self.record_stray(tx, number).await?,
+                self.record_stray(tx, drive_number).await?,
             ),
             (Some("live"), placed) => {
                 let elsewhere = match placed {
                     None | Some(0) => None,
-                    Some(other) => tx.drives().drive(other).map_err(|UnknownNumber(number)| {
-                        MetadataError::Corrupt(format!("there is no drive number {number}"))
-                    })?,
+                    Some(other) => {
+                        tx.drives()
+                            .drive(other)
+                            .map_err(|UnknownNumber(drive_number)| {
+                                MetadataError::Corrupt(format!(
+                                    "there is no drive number {drive_number}"
+                                ))
+                            })?
+                    }
                 };
                 // This may be the only copy of a live blob's fragment. It becomes a stray only if
                 // the caller has just seen another copy on the drive that the placement names.
@@ -72,12 +78,12 @@ impl Apply for ClassifyFragment {
                 }
                 (
                     FragmentClass::NewStray,
-                    self.record_stray(tx, number).await?,
+                    self.record_stray(tx, drive_number).await?,
                 )
             }
             _ => (
                 FragmentClass::NewStray,
-                self.record_stray(tx, number).await?,
+                self.record_stray(tx, drive_number).await?,
             ),
         };
         Ok(if is_new {
@@ -90,8 +96,8 @@ impl Apply for ClassifyFragment {
 
 impl ClassifyFragment {
     /// Records the fragment as a stray. Returns whether the record is new.
-    async fn record_stray(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
+    async fn record_stray(&self, tx: &mut Tx<'_>, drive_number: u32) -> Result<bool> {
         let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);
-        strays::record_found_fragment(tx, number, &self.found.fragment, not_before_ms).await
+        strays::record_found_fragment(tx, drive_number, &self.found.fragment, not_before_ms).await
     }
 }

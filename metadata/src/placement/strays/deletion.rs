@@ -46,12 +46,12 @@ impl Apply for CheckStrays {
         {
             return Ok(vec![StrayDecision::Kept; self.fragments.len()]);
         }
-        let number = tx.drives().stored_number(Some(self.drive))?;
-        let (placed, unwanted) = self.classify(tx, number).await?;
+        let drive_number = tx.drives().stored_number(Some(self.drive))?;
+        let (placed, unwanted) = self.classify(tx, drive_number).await?;
         for fragment in &placed {
-            strays::forget_placed(tx, number, fragment).await?;
+            strays::forget_placed(tx, drive_number, fragment).await?;
         }
-        let doomed = doom(tx, number, &unwanted, self.sooner_ms).await?;
+        let doomed = doom(tx, drive_number, &unwanted, self.sooner_ms).await?;
         let decision = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
             (true, _) => StrayDecision::Placed,
             (_, true) => StrayDecision::Doomed,
@@ -67,7 +67,7 @@ impl CheckStrays {
     async fn classify(
         &self,
         tx: &mut Tx<'_>,
-        number: u32,
+        drive_number: u32,
     ) -> Result<(BTreeSet<FragmentId>, Vec<FragmentId>)> {
         let ids: Vec<_> = self.fragments.iter().map(|it| it.blob).collect();
         let locked = placements::lock_all(tx, ids.clone()).await?;
@@ -87,13 +87,15 @@ impl CheckStrays {
             // fragment will never join a placement. A stray is recorded only for a blob that was
             // published or condemned, and a dead or condemned id never becomes live.
             let drives = locked.drives(fragment.blob, &fragment.region, fragment.generation);
-            if let Some(home) = drives.and_then(|drives| number_at(drives, fragment.index)) {
-                if home == number {
+            if let Some(placed_on) = drives.and_then(|drives| number_at(drives, fragment.index)) {
+                if placed_on == drive_number {
                     placed.insert(fragment.clone());
                     continue;
                 }
                 // While the fragment has a debt or no drive, this may be its only copy.
-                if (debts.contains(fragment) || home == 0) && !mutant::active(Mutant::IgnoreOwed) {
+                if (debts.contains(fragment) || placed_on == 0)
+                    && !mutant::active(Mutant::IgnoreOwed)
+                {
                     continue;
                 }
             }

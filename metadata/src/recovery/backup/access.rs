@@ -76,23 +76,24 @@ pub async fn plan_access(
 ) -> Result<AccessPlan, RestoreError> {
     let old = AccessState::of_image(backup.try_clone()?).await?;
     let (mut plan, mut search) = (AccessPlan::default(), NewerStates::default());
-    let (aside, others): (Vec<_>, Vec<_>) =
+    let (replaced_databases, other_locations): (Vec<_>, Vec<_>) =
         (locations.iter()).partition(|it| matches!(it, NewerState::SetAside(_)));
-    search.read(&others, &old).await;
-    let is_complete = (search.found.first()).is_some_and(|it| it.state.descends_from(&old));
-    let mut is_known = is_complete && !search.has_unreadable;
-    if !is_complete {
-        search.read(&aside, &old).await;
+    search.read(&other_locations, &old).await;
+    let newest_is_descendant =
+        (search.found.first()).is_some_and(|it| it.state.descends_from(&old));
+    let mut are_revocations_known = newest_is_descendant && !search.has_unreadable;
+    if !newest_is_descendant {
+        search.read(&replaced_databases, &old).await;
     }
-    let complete = search.found.iter().find(|it| it.state.descends_from(&old));
-    let (mut restored, mut kept_restrictions, mut names) =
+    let descendant = search.found.iter().find(|it| it.state.descends_from(&old));
+    let (mut restored, mut kept_restrictions, mut source_names) =
         (old.clone(), BTreeSet::new(), Vec::new());
     let mut objects = ObjectComparison::default();
-    if let Some(newer) = complete {
+    if let Some(newer) = descendant {
         let (new, may_hide_revocations) = losses::with_lost_rows(&newer.state, &old);
-        is_known &= !may_hide_revocations;
+        are_revocations_known &= !may_hide_revocations;
         merge::narrow(&mut restored, &old, &new, &new, &mut kept_restrictions);
-        names.push(newer.name.as_str());
+        source_names.push(newer.name.as_str());
         match objects::compare((&Source::Image(backup), &old), (&newer.source, &new)).await {
             Ok(outcome) => objects = outcome,
             Err(error @ RestoreError::Spool(_)) => return Err(error),
@@ -100,14 +101,16 @@ pub async fn plan_access(
                 search
                     .failures
                     .push(format!("can't read the objects of {}: {error}", newer.name));
-                is_known = false;
+                are_revocations_known = false;
             }
         }
     }
     // A state that does not descend from the backup was rolled back. A row or permission that it
     // lacks may have been lost instead of revoked. So only its explicit restrictions, such as
     // Denies and disabled keys, are carried over.
-    for newer in (search.found.iter()).filter(|it| !is_complete && !it.state.descends_from(&old)) {
+    for newer in
+        (search.found.iter()).filter(|it| !newest_is_descendant && !it.state.descends_from(&old))
+    {
         let before = restored.clone();
         merge::narrow(
             &mut restored,
@@ -116,25 +119,33 @@ pub async fn plan_access(
             &newer.state,
             &mut kept_restrictions,
         );
-        names.push(&newer.name);
+        source_names.push(&newer.name);
     }
-    let mut open =
-        merge::unverified_access(&restored, complete.filter(|_| is_known).map(|it| &it.state));
-    if !is_known {
+    let mut unverified = merge::unverified_access(
+        &restored,
+        descendant
+            .filter(|_| are_revocations_known)
+            .map(|it| &it.state),
+    );
+    if !are_revocations_known {
         objects
             .unknown
             .extend(old.shared_buckets.iter().map(|it| (*it, ACLS)));
     }
-    objects.describe(&old, &mut kept_restrictions, &mut open);
+    objects.describe(&old, &mut kept_restrictions, &mut unverified);
     plan.unencrypted = objects.describe_unencrypted(&old);
-    let may_widen = !is_known && !open.is_empty() || !plan.unencrypted.is_empty();
+    let may_widen =
+        !are_revocations_known && !unverified.is_empty() || !plan.unencrypted.is_empty();
     // An image without a backup id comes from the journal on the drives. Restoring it needs no
     // consent. `recover-backup` has saved any newer state next to that image, and that state was
     // compared above.
     plan.needs_consent = may_widen && old.backup.is_some();
-    plan.source = (!names.is_empty()).then(|| names.join(" and "));
+    plan.source = (!source_names.is_empty()).then(|| source_names.join(" and "));
     plan.revocations = Revocations::between(&old, &restored, objects.changes);
-    (plan.kept, plan.open) = (Vec::from_iter(kept_restrictions), Vec::from_iter(open));
+    (plan.kept, plan.open) = (
+        Vec::from_iter(kept_restrictions),
+        Vec::from_iter(unverified),
+    );
     plan.failures = search.failures;
     Ok(plan)
 }

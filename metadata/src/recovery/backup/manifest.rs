@@ -201,7 +201,7 @@ fn parse_file_name(name: &str) -> Option<Uuid> {
 }
 
 fn post(file_store: &dyn FileStore, name: &str, bytes: &[u8]) -> io::Result<()> {
-    if file_store.list()?.iter().any(|there| there == name) {
+    if file_store.list()?.iter().any(|existing| existing == name) {
         return Ok(());
     }
     let mut file = file_store.create()?;
@@ -234,7 +234,7 @@ fn read(file_store: &dyn FileStore, name: &str) -> Result<Manifest, String> {
 mod tests {
     use super::*;
 
-    fn slip() -> Manifest {
+    fn sample_manifest() -> Manifest {
         Manifest {
             cluster: ClusterId::from_bytes([0xAB; 16]),
             backup: Uuid::from_bytes([7; 16]),
@@ -262,9 +262,9 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_reads_back_and_each_damaged_byte_is_noticed() {
-        let bytes = slip().encode();
-        assert_eq!(Manifest::decode(&bytes), Ok(slip()));
+    fn a_manifest_round_trips_and_damage_is_detected() {
+        let bytes = sample_manifest().encode();
+        assert_eq!(Manifest::decode(&bytes), Ok(sample_manifest()));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
@@ -285,23 +285,23 @@ mod tests {
             \"seal\":{\"master_key\":\"0123\",\"wrapped_key\":\"00ff\"}}]}\n";
         let sum = checksum(&[body.as_bytes()]);
         let text = format!("{body}checksum {sum:016x}\n");
-        assert_eq!(String::from_utf8(slip().encode()).unwrap(), text);
+        assert_eq!(String::from_utf8(sample_manifest().encode()).unwrap(), text);
     }
 
     #[test]
-    fn pieces_that_are_not_the_backup_are_refused() {
+    fn pieces_that_do_not_add_up_to_the_length_are_rejected() {
         let short = Manifest {
             bytes: 31,
-            ..slip()
+            ..sample_manifest()
         };
         assert!(Manifest::decode(&short.encode()).is_err());
-        let mut over = slip();
-        over.pieces[0].len = u64::MAX;
-        assert!(Manifest::decode(&over.encode()).is_err());
+        let mut overflowing = sample_manifest();
+        overflowing.pieces[0].len = u64::MAX;
+        assert!(Manifest::decode(&overflowing.encode()).is_err());
     }
 
     #[test]
-    fn only_our_own_names_are_slips() {
+    fn only_exact_manifest_file_names_are_parsed() {
         let id = Uuid::from_bytes([7; 16]);
         assert_eq!(parse_file_name(&file_name(id)), Some(id));
         for name in [

@@ -197,18 +197,18 @@ const RESET_CHANGE_LOG: [&str; 5] = [
 const RESET_LEASES: &str = "UPDATE worker_leases SET until_ms = 0, \
                           generation = $1 * 4294967296 + generation % 4294967296";
 
-/// Stores the `marks` of a restored database, and restarts its change log and its leases.
+/// Stores the `meta_rows` of a restored database, and restarts its change log and its leases.
 async fn begin_epoch(
     mut database: Target<'_>,
     info: &ImageInfo,
-    marks: [(&'static str, String); 5],
+    meta_rows: [(&'static str, String); 5],
     backup_path: &str,
     drives_epoch: u64,
 ) -> sqlx::Result<()> {
     let text = |text: &str| Cell::Text(text.to_owned());
     let mut statements = Vec::new();
     statements
-        .extend(marks.map(|(name, value)| (UPSERT_META, vec![text(name), Cell::Text(value)])));
+        .extend(meta_rows.map(|(name, value)| (UPSERT_META, vec![text(name), Cell::Text(value)])));
     if let Some(backup) = info.backup {
         let id = Cell::Bytes(backup.as_bytes().to_vec());
         let bytes = Cell::Integer(i64::try_from(info.bytes).unwrap_or(i64::MAX));

@@ -108,7 +108,7 @@ impl Comparison {
         let mut find = staging.prepare_cached(
             "SELECT 1 FROM entries WHERE place = ?1 AND key = ?2 AND cells IS NOT NULL",
         )?;
-        let mut mark = staging
+        let mut set_recent = staging
             .prepare_cached("UPDATE entries SET is_recent = 1 WHERE place = ?1 AND key = ?2")?;
         for ReplayedChange {
             change,
@@ -134,7 +134,7 @@ impl Comparison {
                 change.row.as_ref().map(|it| self.checksum(table_index, it)),
             )?;
             if *is_recent {
-                mark.execute((table_index as u32, &key))?;
+                set_recent.execute((table_index as u32, &key))?;
             }
         }
         // Drop the tombstones of rows that the database does not have either. A tombstone only

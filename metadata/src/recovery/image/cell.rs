@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_read_back_and_a_cut_is_noticed_anywhere() {
+    fn cells_round_trip_and_any_truncation_is_detected() {
         let cells = [
             Cell::Null,
             Cell::Integer(i64::MIN),
@@ -168,9 +168,9 @@ mod tests {
             assert_eq!(reader.cell().unwrap(), *cell);
         }
         assert!(reader.0.is_empty());
-        for cut in 0..bytes.len() {
-            let mut reader = Reader(&bytes[..cut]);
-            assert!((0..cells.len()).any(|_| reader.cell().is_err()), "{cut}");
+        for len in 0..bytes.len() {
+            let mut reader = Reader(&bytes[..len]);
+            assert!((0..cells.len()).any(|_| reader.cell().is_err()), "{len}");
         }
         assert!(Reader(&[9]).cell().is_err());
         assert!(Reader(&[2, 1, 0, 0, 0, 255]).cell().is_err());

@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn each_damaged_byte_and_each_cut_is_noticed() {
+    fn any_damaged_byte_or_truncation_is_detected() {
         let image = image();
         for at in 0..image.len() {
             let mut damaged = image.clone();
@@ -474,7 +474,7 @@ mod tests {
     /// Each frame is valid by itself. Only the frame numbers and the end frame show that all are
     /// present and in order.
     #[test]
-    fn no_frame_can_be_lost_repeated_or_change_places() {
+    fn lost_repeated_or_swapped_frames_are_detected() {
         let image = image();
         let mut frames = Vec::new();
         let mut rest = &image[16..];
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_says_so() {
+    fn a_newer_format_version_is_reported() {
         let mut newer = image();
         newer[8] = 2;
         assert_matches!(verify(&newer), Err(ImageError::Newer(2)));

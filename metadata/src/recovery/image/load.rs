@@ -112,10 +112,10 @@ fn read(mut image: ImageReader, frames: &mpsc::Sender<Result<Frame, ImageError>>
 /// table. Images of release 0.4.0 also contain the tables of other applications, and derived tables
 /// (those that can be rebuilt from the others). Both are skipped.
 fn check_schema(header: &Header, our_schema: &Schema) -> Result<(), ImageError> {
-    let other = |problem: String| Err(ImageError::OtherSchema(problem));
+    let schema_error = |problem: String| Err(ImageError::OtherSchema(problem));
     let (image_schema, version) = (&header.schema, our_schema.version);
     if image_schema.version > version {
-        return other(format!(
+        return schema_error(format!(
             "version {}, but this program supports up to {version}: use a newer release",
             image_schema.version
         ));
@@ -127,10 +127,10 @@ fn check_schema(header: &Header, our_schema: &Schema) -> Result<(), ImageError> 
             .find(|known| known.name == table.name)
         {
             Some(known) if known.columns == table.columns => {}
-            Some(_) => return other(format!("table {} has different columns", table.name)),
+            Some(_) => return schema_error(format!("table {} has different columns", table.name)),
             None if own_tables::DERIVED.contains(&table.name.as_str()) => {}
             None if own_tables::as_of(image_schema.version).contains(table.name.as_str()) => {
-                return other(format!("table {} no longer exists", table.name));
+                return schema_error(format!("table {} no longer exists", table.name));
             }
             None => tracing::warn!(
                 "the table {} of the backup belongs to another application and is not restored",
@@ -146,7 +146,7 @@ fn check_schema(header: &Header, our_schema: &Schema) -> Result<(), ImageError> 
     };
     match our_schema.tables.iter().find(missing) {
         Some(table) if image_schema.version == version => {
-            other(format!("it has no table {}", table.name))
+            schema_error(format!("it has no table {}", table.name))
         }
         _ => Ok(()),
     }
@@ -166,12 +166,12 @@ impl Target<'_> {
         if tables.is_empty() {
             return Ok(());
         }
-        let empty = match self {
+        let delete_all = match self {
             Self::Sqlite(_) => "DELETE FROM",
             Self::Postgres(_) => "TRUNCATE",
         };
         for table in tables {
-            self.run(format!("{empty} {table}")).await?;
+            self.run(format!("{delete_all} {table}")).await?;
         }
         let state = "INSERT INTO placement_index (one, updates, backfill_after) \
                      VALUES (1, 0, (SELECT substr(blob_id, 1, 0) FROM placements LIMIT 1))";

@@ -67,8 +67,8 @@ struct Target {
 
 impl Target {
     async fn begin(file_store: Arc<dyn FileStore>) -> Option<Self> {
-        let maker = Arc::clone(&file_store);
-        match disk_io(move || maker.create()).await {
+        let creating_store = Arc::clone(&file_store);
+        match disk_io(move || creating_store.create()).await {
             Ok(file) => Some(Self {
                 file_store,
                 file,
@@ -136,7 +136,7 @@ pub(super) async fn write(
     let mut snapshot = snapshots().await.map_err(io::Error::other)?;
     let (sender, mut chunks) = mpsc::channel(BUFFERED_CHUNKS);
     let term = info.term;
-    let dumping = tokio::spawn(async move { dump(&mut snapshot, &info, &sender).await });
+    let dump_task = tokio::spawn(async move { dump(&mut snapshot, &info, &sender).await });
     let mut bytes = 0;
     while let Some(chunk) = chunks.recv().await {
         let began = Instant::now();
@@ -152,7 +152,7 @@ pub(super) async fn write(
             tokio::time::sleep(began.elapsed().min(MAX_PAUSE)).await;
         }
     }
-    let header = dumping
+    let header = dump_task
         .await
         .map_err(io::Error::other)?
         .map_err(io::Error::other)?;
@@ -165,9 +165,13 @@ pub(super) async fn write(
     let published = targets
         .into_iter()
         .map(|target| target.publish(name.clone()));
-    let on: Vec<DriveId> = join_all(published).await.into_iter().flatten().collect();
-    if on.is_empty() {
+    let written_to: Vec<DriveId> = join_all(published).await.into_iter().flatten().collect();
+    if written_to.is_empty() {
         return Err(io::Error::other("no drive stored the metadata image"));
     }
-    Ok(WrittenImage { name, bytes, on })
+    Ok(WrittenImage {
+        name,
+        bytes,
+        on: written_to,
+    })
 }

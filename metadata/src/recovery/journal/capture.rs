@@ -114,10 +114,10 @@ impl Captured {
 /// Appends the SQL that creates the capturing triggers of the table with index `number`.
 fn triggers(sql: &mut String, number: usize, table: &Table) {
     let name = &table.name;
-    let note = |kind: u8, which: &str, columns: &[String]| {
+    let record_call = |kind: u8, row_alias: &str, columns: &[String]| {
         let values: String = columns
             .iter()
-            .map(|column| format!(", {which}.\"{column}\""))
+            .map(|column| format!(", {row_alias}.\"{column}\""))
             .collect();
         format!("SELECT journal_row({kind}, {number}{values});")
     };
@@ -128,10 +128,10 @@ fn triggers(sql: &mut String, number: usize, table: &Table) {
         .collect();
     let same_key = same_key.join(" AND ");
     let (insert, update) = (
-        note(INSERT, "NEW", &table.columns),
-        note(UPDATE, "NEW", &table.columns),
+        record_call(INSERT, "NEW", &table.columns),
+        record_call(UPDATE, "NEW", &table.columns),
     );
-    let delete = note(DELETE, "OLD", &table.key);
+    let delete = record_call(DELETE, "OLD", &table.key);
     // Writing to a String does not fail.
     let _infallible = write!(
         sql,

@@ -147,7 +147,7 @@ impl Replay {
         end: Position,
     ) -> Result<Self, DrillError> {
         let survey = Survey::take(file_stores);
-        let chain = survey.chain_to(end).map_err(unusable)?;
+        let chain = survey.chain_to(end).map_err(replay_error)?;
         let Some(&(_, groups)) = chain
             .bases
             .iter()
@@ -164,7 +164,7 @@ impl Replay {
         let schemas = images.iter().map(|it| it.header().schema.clone());
         let schema = schemas
             .max_by_key(|it| it.version)
-            .ok_or_else(|| unusable("its image can't be opened"))?;
+            .ok_or_else(|| replay_error("its image can't be opened"))?;
         images.retain(|it| it.header().schema == schema);
         let marks = chain.last(groups).iter().rev().copied().collect();
         Ok(Self {
@@ -198,15 +198,17 @@ impl Replay {
                 Ok(None) => self.images.clear(),
                 Err(_) if self.images.len() > 1 => drop(self.images.pop()),
                 Err(error) => {
-                    return Err(unusable(format!("no copy of its image is intact: {error}")));
+                    return Err(replay_error(format!(
+                        "no copy of its image is intact: {error}"
+                    )));
                 }
             }
         }
         let Some(mark) = self.marks.pop() else {
             return Ok(None);
         };
-        let (record, _) = self.survey.record(mark).map_err(unusable)?;
-        let changes = record.changes().map_err(unusable)?.into_iter();
+        let (record, _) = self.survey.record(mark).map_err(replay_error)?;
+        let changes = record.changes().map_err(replay_error)?.into_iter();
         changes
             .map(|it| self.entry(record.position.group, it))
             .collect::<Result<_, _>>()
@@ -225,9 +227,9 @@ impl Replay {
             .schema
             .tables
             .get(table_index)
-            .ok_or_else(|| unusable("a row belongs to an unknown table"))?;
+            .ok_or_else(|| replay_error("a row belongs to an unknown table"))?;
         if let Some(row) = &row {
-            key = key_of(table, row).map_err(unusable)?;
+            key = key_of(table, row).map_err(replay_error)?;
         }
         let change = Change {
             table_index,
@@ -244,7 +246,7 @@ impl Replay {
     }
 }
 
-fn unusable(cause: impl Display) -> DrillError {
+fn replay_error(cause: impl Display) -> DrillError {
     DrillError::Failed(format!(
         "the journal on the drives can't be replayed: {cause}"
     ))

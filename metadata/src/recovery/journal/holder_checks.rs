@@ -13,7 +13,7 @@ use super::check::{CheckGuard, CheckThrottle, check};
 pub(super) struct HolderChecks {
     interval: Duration,
     next: Instant,
-    last: Option<DriveId>,
+    last_checked: Option<DriveId>,
     /// Holders whose files predate this process and have not been checked yet. They are checked
     /// back to back.
     unchecked: Vec<DriveId>,
@@ -22,8 +22,8 @@ pub(super) struct HolderChecks {
 
 struct RunningCheck {
     drive: DriveId,
-    reading: JoinHandle<Option<String>>,
-    _until_dropped: CheckGuard,
+    check_task: JoinHandle<Option<String>>,
+    _cancel_on_drop: CheckGuard,
 }
 
 /// The delay of the first check, because startup already keeps the drives busy.
@@ -41,7 +41,7 @@ impl HolderChecks {
             interval,
             next: Instant::now() + first,
             unchecked,
-            last: None,
+            last_checked: None,
             running: None,
         }
     }
@@ -55,37 +55,41 @@ impl HolderChecks {
         if let Some(drive) = self.unchecked.pop() {
             return Some(drive);
         }
-        let after = holders.iter().find(|drive| Some(**drive) > self.last);
-        after.or(holders.first()).copied()
+        let next_holder = holders
+            .iter()
+            .find(|drive| Some(**drive) > self.last_checked);
+        next_holder.or(holders.first()).copied()
     }
 
     /// Starts checking the files in `file_store`.
     pub(super) fn begin(&mut self, file_store: Arc<dyn FileStore>) {
         let drive = file_store.drive();
         let (throttle, guard) = CheckThrottle::beside_requests();
-        let reading = tokio::task::spawn_blocking(move || {
+        let check_task = tokio::task::spawn_blocking(move || {
             // A drive that can't be listed is detected elsewhere.
             let found = check(&*file_store, &throttle).ok()?;
             let damaged = found.damaged.join("; ");
             (!damaged.is_empty()).then_some(damaged)
         });
-        self.last = Some(drive);
+        self.last_checked = Some(drive);
         self.running = Some(RunningCheck {
             drive,
-            reading,
-            _until_dropped: guard,
+            check_task,
+            _cancel_on_drop: guard,
         });
     }
 
     /// Returns the holder and a description of the damage, if a finished check has found any.
     pub(super) async fn result(&mut self) -> Option<(DriveId, String)> {
-        let done = |running: &mut RunningCheck| running.reading.is_finished();
-        let RunningCheck { drive, reading, .. } = self.running.take_if(done)?;
+        let done = |running: &mut RunningCheck| running.check_task.is_finished();
+        let RunningCheck {
+            drive, check_task, ..
+        } = self.running.take_if(done)?;
         if self.unchecked.is_empty() {
             self.next = Instant::now() + self.interval;
         }
         // A check that panicked says nothing about the drive.
-        let damage = reading.await.ok().flatten()?;
+        let damage = check_task.await.ok().flatten()?;
         Some((drive, damage))
     }
 }

@@ -68,15 +68,15 @@ impl Survey {
 
     /// Returns the marks of all records that descend from `mark`, directly or indirectly.
     fn descendants_of(&self, mark: Uuid) -> HashSet<Uuid> {
-        let mut after: HashMap<Uuid, Vec<Uuid>> = HashMap::new();
-        for (mark, before) in self.links() {
-            after.entry(before).or_default().push(mark);
+        let mut children: HashMap<Uuid, Vec<Uuid>> = HashMap::new();
+        for (mark, parent) in self.links() {
+            children.entry(parent).or_default().push(mark);
         }
-        let (mut found, mut next) = (HashSet::new(), vec![mark]);
-        while let Some(mark) = next.pop() {
-            for mark in after.remove(&mark).into_iter().flatten() {
+        let (mut found, mut pending) = (HashSet::new(), vec![mark]);
+        while let Some(mark) = pending.pop() {
+            for mark in children.remove(&mark).into_iter().flatten() {
                 found.insert(mark);
-                next.push(mark);
+                pending.push(mark);
             }
         }
         found

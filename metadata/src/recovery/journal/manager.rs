@@ -128,11 +128,11 @@ impl JournalManager {
     }
 
     fn holders(&self) -> Vec<DriveId> {
-        let counting = self
+        let with_image = self
             .segments
             .iter()
             .filter(|(_, open_segment)| open_segment.has_image);
-        counting.map(|(drive, _)| *drive).collect()
+        with_image.map(|(drive, _)| *drive).collect()
     }
 
     fn file_store(&self, drive: DriveId) -> Option<Arc<dyn FileStore>> {
@@ -214,8 +214,8 @@ impl JournalManager {
         if self.check_ready().is_err() {
             self.add_holders_for(&record).await;
         }
-        let done = self.check_ready();
-        match &done {
+        let readiness = self.check_ready();
+        match &readiness {
             Ok(()) => self.position = record.position,
             // Some drive may have the record. The next group reuses its number, so it needs a newer
             // term to supersede this record.
@@ -223,7 +223,7 @@ impl JournalManager {
             Err(_) => {}
         }
         self.publish_status();
-        done
+        readiness
     }
 
     /// Adds holders because too few drives have `record`. The new holders get the record too, while
@@ -232,7 +232,7 @@ impl JournalManager {
         self.failed
             .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
         // Drives that are already joining have the record.
-        let mut changed = self.finish_image(JOIN_TIMEOUT).await;
+        let mut needs_new_term = self.finish_image(JOIN_TIMEOUT).await;
         while self.image_task.is_none() && self.holders().len() < self.holders_needed() {
             // Label the image with the record's term, not with the current term. The image lacks
             // the record. If the image had a higher term, a recovery would treat it as newer than
@@ -240,7 +240,7 @@ impl JournalManager {
             if !self.join(ImageSpeed::Full, record.term).await {
                 break;
             }
-            let new: Vec<_> = self
+            let joining: Vec<_> = self
                 .segments
                 .iter_mut()
                 .filter(|(_, open_segment)| !open_segment.has_image)
@@ -249,7 +249,7 @@ impl JournalManager {
                     (*drive, Arc::clone(&open_segment.segment))
                 })
                 .collect();
-            for (drive, segment) in new {
+            for (drive, segment) in joining {
                 let record = Arc::clone(record);
                 let appended = disk_io(move || {
                     let mut segment = segment.lock();
@@ -259,9 +259,9 @@ impl JournalManager {
                     self.fail(drive, &error);
                 }
             }
-            changed |= self.finish_image(JOIN_TIMEOUT).await;
+            needs_new_term |= self.finish_image(JOIN_TIMEOUT).await;
         }
-        if changed {
+        if needs_new_term {
             self.new_term().await;
         }
     }
@@ -320,7 +320,7 @@ impl JournalManager {
         if self.postponed.is_some() {
             return self.publish_status();
         }
-        let damaged_holders: Vec<DriveId> = self
+        let unwritable_drives: Vec<DriveId> = self
             .segments
             .keys()
             .filter(|drive| {
@@ -329,9 +329,9 @@ impl JournalManager {
             })
             .copied()
             .collect();
-        let mut changed = self.registered() != self.drives;
-        for drive in damaged_holders {
-            changed |= self.fail(drive, &io::Error::other("it does not accept writes"));
+        let mut needs_new_term = self.registered() != self.drives;
+        for drive in unwritable_drives {
+            needs_new_term |= self.fail(drive, &io::Error::other("it does not accept writes"));
         }
         for file_store in self
             .file_stores
@@ -342,16 +342,16 @@ impl JournalManager {
             self.notified_drives.remove(&file_store.drive());
         }
         self.check_holders().await;
-        changed |= self.repair().await;
+        needs_new_term |= self.repair().await;
         if self
             .image_task
             .as_ref()
             .is_some_and(|image_task| image_task.task.is_finished())
         {
-            changed |= self.finish_image(JOIN_TIMEOUT).await;
+            needs_new_term |= self.finish_image(JOIN_TIMEOUT).await;
         }
-        changed |= self.image_task.is_none() && self.release_surplus();
-        if changed || self.notified_drives.is_empty() || self.notify().await {
+        needs_new_term |= self.image_task.is_none() && self.release_surplus();
+        if needs_new_term || self.notified_drives.is_empty() || self.notify().await {
             self.new_term().await;
         }
         if self.image_task.is_none() {
@@ -399,9 +399,9 @@ impl JournalManager {
             self.shared_state.lock().damaged.remove(drive);
             self.failed.forget(*drive);
         }
-        let changed = !on_others.is_empty();
+        let needs_new_term = !on_others.is_empty();
         if on_holders.is_empty() || self.image_task.is_some() {
-            return changed;
+            return needs_new_term;
         }
         if holders.len() - on_holders.len() >= self.holders_needed() {
             for (drive, damage) in on_holders {
@@ -414,7 +414,7 @@ impl JournalManager {
         // Too few holders are intact. Keep the damaged ones, which still accept records. Without
         // them, nothing could be committed until other drives have an image.
         if Instant::now() < self.next_repair {
-            return changed;
+            return needs_new_term;
         }
         self.next_repair = Instant::now() + REPAIR_RETRY;
         for (drive, damage) in &on_holders {
@@ -472,12 +472,12 @@ impl JournalManager {
             // A drive that is not a holder may have images and segments from earlier terms. Remove
             // them only once the journal has all its holders, because until then a recovery may
             // need them.
-            let stale = has_all_holders && !self.segments.contains_key(&drive);
+            let removes_old_files = has_all_holders && !self.segments.contains_key(&drive);
             let (file_store, notice) = (Arc::clone(file_store), notice.clone());
             let delivery = async move {
                 (
                     drive,
-                    disk_io(move || write_notice(&*file_store, &notice, stale)).await,
+                    disk_io(move || write_notice(&*file_store, &notice, removes_old_files)).await,
                 )
             };
             needs_notice.then_some(delivery)
@@ -518,11 +518,11 @@ impl JournalManager {
             match opened {
                 Ok(segment) => {
                     let segment = Arc::new(Mutex::new(segment));
-                    let before = self.segments.remove(&drive);
+                    let previous = self.segments.remove(&drive);
                     let open_segment = OpenSegment {
                         segment,
                         name: name.clone(),
-                        has_image: before.is_some_and(|open_segment| open_segment.has_image),
+                        has_image: previous.is_some_and(|open_segment| open_segment.has_image),
                         has_records: false,
                     };
                     self.segments.insert(drive, open_segment);

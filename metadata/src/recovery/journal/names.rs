@@ -93,7 +93,7 @@ mod tests {
     use super::Name;
 
     #[test]
-    fn names_read_back_and_others_are_nobodys() {
+    fn names_round_trip_and_other_names_are_rejected() {
         let (epoch, term, group) = (1, 0xAB, u64::MAX);
         for name in [
             Name::Notice { epoch, term },

@@ -161,11 +161,11 @@ pub(super) fn write_notice(
         }
     }
     for (name, parsed) in &names {
-        let old = match parsed {
+        let is_obsolete = match parsed {
             Name::Notice { .. } => *parsed < notice_name,
             Name::Base { .. } | Name::Segment { .. } => removes_data_files,
         };
-        if old {
+        if is_obsolete {
             file_store.remove(name)?;
         }
     }
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_notice_reads_back_and_each_damaged_byte_is_noticed() {
+    fn a_notice_round_trips_and_damage_is_detected() {
         let drives: Vec<DriveId> = (1..=3).map(|n| DriveId::from_bytes([n; 16])).collect();
         let notice = Notice {
             cluster: ClusterId::from_bytes([0xAB; 16]),

@@ -88,9 +88,9 @@ impl JournalSize {
         registered: BTreeSet<DriveId>,
         notice: Option<&Notice>,
     ) -> Quorum {
-        let named = notice.iter().flat_map(|it| &it.drives).copied();
+        let listed = notice.iter().flat_map(|it| &it.drives).copied();
         let remaining_members: BTreeSet<DriveId> =
-            named.filter(|it| registered.contains(it)).collect();
+            listed.filter(|it| registered.contains(it)).collect();
         let Some(notice) = notice.filter(|_| !remaining_members.is_empty()) else {
             return self.quorum(registered);
         };
@@ -129,19 +129,19 @@ impl Quorum {
         lost: &BTreeSet<DriveId>,
         needs_majority: bool,
     ) -> Result<(), String> {
-        let have = self.drives.intersection(notified).count();
+        let notified_members = self.drives.intersection(notified).count();
         let lost = (&self.drives - notified).intersection(lost).count();
         let replacements = notified.difference(&self.drives).count().min(lost);
         let members = self.drives.len() - lost + replacements;
-        let share = (members + usize::from(needs_majority)).div_ceil(2);
-        let needed = (share.saturating_sub(replacements))
+        let required_share = (members + usize::from(needs_majority)).div_ceil(2);
+        let needed = (required_share.saturating_sub(replacements))
             .max(self.notices.saturating_sub(lost))
             .max(1);
-        if have >= needed {
+        if notified_members >= needed {
             return Ok(());
         }
         Err(format!(
-            "the metadata journal needs {needed} of its {} drives, but can write to {have}",
+            "the metadata journal needs {needed} of its {} drives, but can write to {notified_members}",
             self.drives.len()
         ))
     }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn no_start_is_possible_beside_drives_that_commit() {
+    fn the_other_drives_cannot_start_while_a_quorum_commits() {
         let layouts = ["copies:1", "copies:2", "copies:3", "2+2", "4+2", "3+3"];
         for (count, layout) in (1..=7).flat_map(|count| layouts.map(|it| (count, it))) {
             let all = drives(count);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stated_numbers_of_drives_are_the_least_that_the_quorum_accepts() {
+    fn drives_to_commit_and_to_start_match_the_quorum_check() {
         let layouts = ["copies:1", "copies:2", "copies:3", "2+2", "4+2", "3+3"];
         for (count, layout) in (1..=9).flat_map(|count| layouts.map(|it| (count, it))) {
             let size = JournalSize::of(layout.parse().unwrap());
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_row_is_frozen() {
+    fn the_stored_json_format_is_stable() {
         let quorums = Quorums {
             epoch: 2,
             current: JournalSize::of("copies:1".parse().unwrap()).quorum(drives(1)),

@@ -298,7 +298,7 @@ enum Decision {
 /// Compares an existing database with the journal. Returns an error if the operator must decide.
 async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverError> {
     let name = || database.display().to_string();
-    let (connection, ours, starts) = match inspect(database).await {
+    let (connection, database_position, starts) = match inspect(database).await {
         Ok(found) => found,
         // Without a journal there is nothing to recover from, so report SQLite's error.
         Err(error) if survey.is_empty() => return Err(error.into()),
@@ -309,48 +309,51 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
                     database,
                     what: problem,
                 },
-                Err(doubt) => RecoverError::DamagedUnproven {
+                Err(uncertainty) => RecoverError::DamagedUnproven {
                     database,
                     what: problem,
-                    missing: doubt.drives(),
+                    missing: uncertainty.drives(),
                 },
             });
         }
     };
-    if let Some(epoch) = survey.end_epoch().filter(|epoch| *epoch > ours.epoch) {
+    if let Some(epoch) = survey
+        .end_epoch()
+        .filter(|epoch| *epoch > database_position.epoch)
+    {
         connection.close().await?;
         return Err(RecoverError::Moved { epoch });
     }
-    if survey.may_miss_later_start(ours.epoch, starts) {
+    if survey.may_miss_later_start(database_position.epoch, starts) {
         connection.close().await?;
         return Err(RecoverError::OldCopy { database: name() });
     }
-    let Some(theirs) = survey.end() else {
+    let Some(journal_position) = survey.end() else {
         connection.close().await?;
         return Ok(Decision::Keep);
     };
     let (epoch, _) = survey.newest();
-    let decision = if epoch > ours.epoch {
+    let decision = if epoch > database_position.epoch {
         Err(RecoverError::Superseded {
             database: name(),
-            ours: ours.epoch,
+            ours: database_position.epoch,
             theirs: epoch,
         })
-    } else if theirs.epoch < ours.epoch {
+    } else if journal_position.epoch < database_position.epoch {
         Ok(None)
     } else {
-        let other = |theirs: Position| RecoverError::OtherHistory {
+        let other_history = |journal_position: Position| RecoverError::OtherHistory {
             database: name(),
-            ours: ours.group,
-            theirs: theirs.group,
+            ours: database_position.group,
+            theirs: journal_position.group,
         };
-        match survey.lineage(&ours, starts) {
+        match survey.lineage(&database_position, starts) {
             Lineage::Current => Ok(None),
             Lineage::Behind(marks) => match marks.as_slice() {
                 [mark] => Ok(Some(*mark)),
-                _ => Err(other(theirs)),
+                _ => Err(other_history(journal_position)),
             },
-            Lineage::Diverged(theirs) => Err(other(theirs)),
+            Lineage::Diverged(journal_position) => Err(other_history(journal_position)),
         }
     };
     match decision {
@@ -369,8 +372,8 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
 /// Opens the database, and returns its position and how often a server has started on it. Checks
 /// the whole database if it was not closed cleanly.
 async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), sqlx::Error> {
-    let log = sibling_path(database, "-wal");
-    let unclean = std::fs::metadata(log).is_ok_and(|found| found.len() > 0);
+    let wal_path = sibling_path(database, "-wal");
+    let unclean = std::fs::metadata(wal_path).is_ok_and(|found| found.len() > 0);
     let mut connection = SqliteConnectOptions::new()
         .filename(database)
         .synchronous(SqliteSynchronous::Full)
@@ -445,12 +448,12 @@ pub(super) async fn redo_all(
     for marks in marks.chunks(GROUPS_PER_TRANSACTION) {
         let mut transaction = connection.begin().await?;
         for mark in marks {
-            let (record, theirs) = survey.record(*mark).map_err(RecoverError::Impossible)?;
-            if theirs.version > version {
-                version = theirs.version;
+            let (record, record_schema) = survey.record(*mark).map_err(RecoverError::Impossible)?;
+            if record_schema.version > version {
+                version = record_schema.version;
                 schema::migrate_within_sqlite(&mut transaction, version).await?;
             }
-            redo(&mut transaction, &theirs, &record).await?;
+            redo(&mut transaction, &record_schema, &record).await?;
         }
         transaction.commit().await?;
     }
@@ -527,7 +530,7 @@ async fn rebuild(
     chain: &Chain,
     new_database: &Path,
 ) -> Result<RebuiltDatabase, RecoverError> {
-    let mut last = RecoverError::Impossible("there is no metadata image".to_owned());
+    let mut last_error = RecoverError::Impossible("there is no metadata image".to_owned());
     for (base, groups) in &chain.bases {
         let marks = chain.last(*groups);
         remove_database(new_database)?;
@@ -553,11 +556,11 @@ async fn rebuild(
             Err(error) => {
                 let drive = base.file_store.drive();
                 tracing::warn!(%drive, image = base.name, "can't restore from it: {error}");
-                last = error;
+                last_error = error;
             }
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn sibling_path(database: &Path, suffix: &str) -> PathBuf {

@@ -36,19 +36,19 @@ pub(crate) async fn redo(
         .changes()
         .map_err(|malformed| does_not_apply(malformed.to_string()))?;
     for change in changes {
-        let (number, cells) = match &change {
+        let (table_index, cell_count) = match &change {
             Change::Insert { table, row } | Change::Update { table, row } => (*table, row.len()),
             Change::Delete { table, key } => (*table, key.len()),
         };
         let table = record_schema
             .tables
-            .get(number)
+            .get(table_index)
             .ok_or_else(|| does_not_apply("it has no such table".to_owned()))?;
         let expected = match &change {
             Change::Delete { .. } => table.key.len(),
             _ => table.columns.len(),
         };
-        if cells != expected {
+        if cell_count != expected {
             return Err(does_not_apply(format!(
                 "table {} has different columns",
                 table.name

@@ -40,7 +40,7 @@ type File = Arc<Mutex<Vec<u8>>>;
 #[derive(Default)]
 struct Drive(Arc<Mutex<BTreeMap<String, File>>>);
 
-struct Open {
+struct OpenFile {
     drive: Arc<Mutex<BTreeMap<String, File>>>,
     file: File,
 }
@@ -62,13 +62,13 @@ impl FileStore for Drive {
         let file = self.0.lock().unwrap().get(name).cloned();
         let file = file.ok_or(io::ErrorKind::NotFound)?;
         let drive = Arc::clone(&self.0);
-        Ok(Box::new(Open { drive, file }))
+        Ok(Box::new(OpenFile { drive, file }))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         let drive = Arc::clone(&self.0);
         let file = File::default();
-        Ok(Box::new(Open { drive, file }))
+        Ok(Box::new(OpenFile { drive, file }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -77,7 +77,7 @@ impl FileStore for Drive {
     }
 }
 
-impl FileReader for Open {
+impl FileReader for OpenFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let file = self.file.lock().unwrap();
         let rest = file.get(offset as usize..).unwrap_or_default();
@@ -91,7 +91,7 @@ impl FileReader for Open {
     }
 }
 
-impl FileWriter for Open {
+impl FileWriter for OpenFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.lock().unwrap().extend_from_slice(bytes);
         Ok(())
@@ -136,7 +136,7 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
 }
 
 /// Runs `sql` as one commit, and writes its journal record as a newly started server would.
-async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
+async fn commit_with_journal(database: &Path, drive: &Drive, sql: &'static str) {
     let mut connection = connect(database).await;
     let writer = Embedded::new(embedded::open(database, "").unwrap(), RunOn::Caller);
     let tables = image::schema_of_sqlite(&mut connection).await.unwrap();
@@ -147,11 +147,11 @@ async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
         mark: uuid::Uuid::now_v7(),
         ..before
     };
-    let mark = format!(
+    let batch = format!(
         "{sql}; INSERT OR REPLACE INTO meta (name, value) VALUES ('last_group', '{}')",
         position.text()
     );
-    writer.with(|it| it.execute_batch(&mark)).unwrap();
+    writer.with(|it| it.execute_batch(&batch)).unwrap();
     drop(writer);
     let captured = capture.take().unwrap();
     let record = Record {
@@ -197,7 +197,7 @@ async fn old_database(database: &Path) {
 }
 
 #[tokio::test]
-async fn a_journal_leads_through_the_steps_of_the_schema() {
+async fn a_journal_is_replayed_across_schema_migrations() {
     let folder = tempfile::tempdir().unwrap();
     let database = folder.path().join("metadata.db");
     let drive = Arc::new(Drive::default());
@@ -221,13 +221,13 @@ async fn a_journal_leads_through_the_steps_of_the_schema() {
     file.publish(&name.to_string()).unwrap();
 
     let insert = "INSERT INTO settings (name, value) VALUES ('second', '2')";
-    journaled(&database, &drive, insert).await;
+    commit_with_journal(&database, &drive, insert).await;
     let mut connection = connect(&database).await;
     schema::migrate_sqlite(&mut connection).await.unwrap();
     connection.close().await.unwrap();
     let change = "UPDATE settings SET value = '3' WHERE name = 'first'; \
                   INSERT INTO settings (name, value) VALUES ('third', '4')";
-    journaled(&database, &drive, change).await;
+    commit_with_journal(&database, &drive, change).await;
 
     let expected = settings(&database).await;
     assert_eq!(expected.len(), 3);
@@ -266,22 +266,22 @@ fn restore_of(file: PathBuf, into: RestoreTarget) -> Restore {
     }
 }
 
-fn stepped() -> Vec<Setting> {
+fn migrated_settings() -> Vec<Setting> {
     vec![("first".into(), "1".into(), Some("first".into()))]
 }
 
 #[tokio::test]
-async fn an_old_backup_becomes_a_database_of_today() {
+async fn an_old_backup_is_migrated_on_restore() {
     let folder = tempfile::tempdir().unwrap();
     let backup = old_backup(folder.path()).await;
     let database = folder.path().join("metadata.db");
     let into = RestoreTarget::Sqlite(database.clone());
     restore(restore_of(backup, into)).await.unwrap();
-    assert_eq!(settings(&database).await, stepped());
+    assert_eq!(settings(&database).await, migrated_settings());
 }
 
 #[test]
-fn an_old_backup_becomes_a_database_of_today_on_postgres() {
+fn an_old_backup_is_migrated_on_restore_to_postgres() {
     let Some(server) = postgres_server::server() else {
         return;
     };
@@ -297,15 +297,15 @@ fn an_old_backup_becomes_a_database_of_today_on_postgres() {
             .fetch_all(&mut connection)
             .await
             .unwrap();
-        assert_eq!(found, stepped());
+        assert_eq!(found, migrated_settings());
     });
 }
 
 /// Undoes the last migration.
-const WITHOUT_LAST: &str = "DROP TABLE added; UPDATE meta SET value = CAST(value AS BIGINT) - 1 WHERE name = 'schema_version'";
+const UNDO_LAST_MIGRATION: &str = "DROP TABLE added; UPDATE meta SET value = CAST(value AS BIGINT) - 1 WHERE name = 'schema_version'";
 
 #[tokio::test]
-async fn a_step_that_only_adds_is_made_below_those_who_run() {
+async fn an_additive_migration_runs_while_other_processes_are_connected() {
     let Some(server) = postgres_server::server() else {
         return;
     };
@@ -314,14 +314,14 @@ async fn a_step_that_only_adds_is_made_below_those_who_run() {
     let mut newer = PgConnection::connect(&url).await.unwrap();
     schema::migrate_postgres(&mut newer).await.unwrap();
     // The lock that each process of a cluster holds.
-    let together = "SELECT pg_advisory_lock_shared(7525352680829580148)";
-    let registered = r#"INSERT INTO processes (id, detail, seen_ms)
+    let take_cluster_lock = "SELECT pg_advisory_lock_shared(7525352680829580148)";
+    let register_process = r#"INSERT INTO processes (id, detail, seen_ms)
         VALUES ('', '{"version":"99.0.0"}', date_part('epoch', now()) * 1000)"#;
-    for statement in [together, registered, WITHOUT_LAST] {
+    for statement in [take_cluster_lock, register_process, UNDO_LAST_MIGRATION] {
         let done = sqlx::raw_sql(statement).execute(&mut running).await;
         done.unwrap();
     }
     schema::migrate_postgres(&mut newer).await.unwrap();
-    let made = sqlx::raw_sql("SELECT name FROM added").execute(&mut running);
-    made.await.unwrap();
+    let select_added = sqlx::raw_sql("SELECT name FROM added").execute(&mut running);
+    select_added.await.unwrap();
 }

@@ -102,7 +102,7 @@ pub(super) struct Segment {
     pub(super) file: Arc<dyn FileReader>,
     pub(super) header: SegmentHeader,
     id: Uuid,
-    first: u64,
+    first_record_offset: u64,
 }
 
 /// A record's header and its offset in the segment.
@@ -161,7 +161,7 @@ impl Segment {
                 schema,
             },
             id,
-            first: total_len.next_multiple_of(PAGE) as u64,
+            first_record_offset: total_len.next_multiple_of(PAGE) as u64,
         })
     }
 
@@ -170,7 +170,7 @@ impl Segment {
     pub(super) fn scan(&self) -> io::Result<(Vec<RecordPosition>, u64)> {
         let (mut locations, mut damaged, mut unreadable_pages) = (Vec::new(), 0, 0);
         let len = self.file.len_bytes()?;
-        let (mut offset, mut written_to) = (self.first, 0);
+        let (mut offset, mut written_to) = (self.first_record_offset, 0);
         while offset < len {
             match self.record_at(offset)? {
                 // Unreadable pages precede this record. They may have been zeros that a concurrent

@@ -400,8 +400,8 @@ impl Survey {
 
     /// Whether `drive` alone has everything that leads to the group of this mark.
     pub(super) fn has_chain_to(&self, drive: DriveId, mut mark: Uuid) -> bool {
-        let none = BTreeSet::new();
-        let marks = self.marks_by_drive.get(&drive).unwrap_or(&none);
+        let no_marks = BTreeSet::new();
+        let marks = self.marks_by_drive.get(&drive).unwrap_or(&no_marks);
         loop {
             let is_base =
                 |base: &Base| base.file_store.drive() == drive && base.position.mark == mark;
@@ -453,12 +453,14 @@ impl Survey {
             let is_complete = |drive: &DriveId| {
                 has_chain_to(drive) && self.unreadable_files_on(*drive).is_empty()
             };
-            let is_read = |drive: &DriveId| self.unreadable_files_on(*drive).is_empty();
-            let all_are_read = !newest.holders.is_empty() || self.present.iter().all(is_read);
-            if missing.is_empty() && all_are_read && self.present.iter().any(is_complete) {
+            let has_no_unreadable_files =
+                |drive: &DriveId| self.unreadable_files_on(*drive).is_empty();
+            let are_all_readable =
+                !newest.holders.is_empty() || self.present.iter().all(has_no_unreadable_files);
+            if missing.is_empty() && are_all_readable && self.present.iter().any(is_complete) {
                 return Ok(());
             }
-            return Err(Uncertainty::Missing(missing_or(missing, newest)));
+            return Err(Uncertainty::Missing(drives_to_bring_back(missing, newest)));
         }
         // A later change of holders would be recorded on `needed` drives. If fewer than that are
         // missing, a present drive would show the change, so there was none. One of the known
@@ -483,7 +485,7 @@ impl Survey {
                 others: others.copied().collect(),
             });
         }
-        Err(Uncertainty::Missing(missing_or(missing, newest)))
+        Err(Uncertainty::Missing(drives_to_bring_back(missing, newest)))
     }
 
     /// Returns the unreadable files on `drive` that may hold its newest records, because no later
@@ -506,7 +508,7 @@ impl Survey {
 
 /// Returns the missing drives or, if none is missing, the drives that should have the newest state
 /// but lack it.
-fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
+fn drives_to_bring_back(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
     match (missing.is_empty(), newest.holders.is_empty()) {
         (false, _) => missing,
         (true, false) => newest.holders.clone(),

@@ -79,14 +79,15 @@ impl Ledger {
     /// Collects the points recorded on the drives, and derives a point for the last break if the
     /// drives have a newer state than the database had.
     pub(crate) fn evidence(&self, survey: &Survey) -> DriveEvidence {
-        let lost = self.last_break.as_ref().and_then(|at| {
-            let (last, taken_ms) = survey.lost_state(at.new_epoch, at.state_ms, &at.heads)?;
-            let cause = match at.is_rollback {
-                true if taken_ms - at.state_ms > MAX_LAG_MS => Cause::OldDatabase,
+        let lost = self.last_break.as_ref().and_then(|last_break| {
+            let (last, taken_ms) =
+                survey.lost_state(last_break.new_epoch, last_break.state_ms, &last_break.heads)?;
+            let cause = match last_break.is_rollback {
+                true if taken_ms - last_break.state_ms > MAX_LAG_MS => Cause::OldDatabase,
                 true => Cause::Rollback,
                 false => Cause::Replaced,
             };
-            Some(self.new_point(at.seconds, cause, last, taken_ms))
+            Some(self.new_point(last_break.seconds, cause, last, taken_ms))
         });
         DriveEvidence {
             points: survey.restore_points(),
@@ -167,8 +168,8 @@ impl Ledger {
     /// Returns the time that identifies a new break: the current time in seconds, raised if
     /// necessary above that of every existing point.
     pub(super) fn next_break_seconds(&self) -> u64 {
-        let taken = self.points.iter().map(|it| it.break_seconds + 1);
-        taken.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
+        let after_points = self.points.iter().map(|it| it.break_seconds + 1);
+        after_points.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
     }
 
     /// Records the operator's choice of the database over all open points, and returns those

@@ -108,7 +108,7 @@ pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
     let restored_ms = tx.number_or_zero(sql, values![RESTORED_ROW]).await?;
     let journals = state::all(tx).await?;
     let seconds = match &ledger.last_break {
-        Some(same) if same.claimant == new.epoch.id => same.seconds,
+        Some(last_break) if last_break.claimant == new.epoch.id => last_break.seconds,
         _ => ledger.next_break_seconds(),
     };
     ledger.last_break = Some(Break {

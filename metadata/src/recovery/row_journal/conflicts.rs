@@ -58,8 +58,8 @@ pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<Strin
         }
     }
     if messages.len() > MAX_MESSAGES {
-        let more = messages.split_off(MAX_MESSAGES).len();
-        messages.push(format!("and {more} more conflicting rows"));
+        let omitted_count = messages.split_off(MAX_MESSAGES).len();
+        messages.push(format!("and {omitted_count} more conflicting rows"));
     }
     Ok(messages)
 }
@@ -80,13 +80,13 @@ impl StagedTable<'_> {
     fn resolve(&self, taken_ms: u64, messages: &mut Vec<String>) -> Result<(), JournalError> {
         let mut used_keys: HashSet<Vec<u8>> = HashSet::new();
         for (_, _, key, row) in self.conflict_candidates()?.into_iter().rev() {
-            let fits =
+            let is_conflict_free =
                 |row: &Vec<Cell>| !self.index_keys(row).iter().any(|it| used_keys.contains(it));
-            if fits(&row) {
+            if is_conflict_free(&row) {
                 used_keys.extend(self.index_keys(&row));
                 continue;
             }
-            let noncurrent_row = self.as_noncurrent(&row, taken_ms).filter(fits);
+            let noncurrent_row = self.as_noncurrent(&row, taken_ms).filter(is_conflict_free);
             used_keys.extend(noncurrent_row.iter().flat_map(|it| self.index_keys(it)));
             let sql = "UPDATE entries SET cells = ?3 WHERE place = ?1 AND key = ?2";
             self.staging.execute(
@@ -224,7 +224,7 @@ mod tests {
     use crate::schema::{NEWEST, migrate_sqlite_to, own_tables};
 
     #[tokio::test]
-    async fn the_list_has_every_unique_index() {
+    async fn unique_indexes_constant_matches_the_schema() {
         let mut connection = sqlx::SqliteConnection::connect("sqlite::memory:")
             .await
             .unwrap();

@@ -54,7 +54,7 @@ impl PostgresSource {
     }
 
     /// Returns the chain's current state. Fails if a recovery would now begin at a different walk.
-    async fn same_journal(&self) -> Result<RegionJournal, DrillError> {
+    async fn journal_with_same_base(&self) -> Result<RegionJournal, DrillError> {
         let journal = complete_journal(&self.metadata).await?;
         match journal.base == self.start.base {
             true => Ok(journal),
@@ -66,8 +66,8 @@ impl PostgresSource {
 
     /// Builds the error for a missing file. The drill fails only if the file is still needed and
     /// can't be on an offline drive.
-    async fn unreadable(&self, file: String) -> DrillError {
-        if let Err(error) = self.same_journal().await {
+    async fn missing_file_error(&self, file: String) -> DrillError {
+        if let Err(error) = self.journal_with_same_base().await {
             return error;
         }
         let survey = Survey::take(&*self.store, self.drives.clone()).await;
@@ -117,7 +117,7 @@ impl Source for PostgresSource {
     }
 
     async fn catch_up(&mut self) -> Result<bool, DrillError> {
-        let journal = self.same_journal().await?;
+        let journal = self.journal_with_same_base().await?;
         self.later_stamps.push(journal.stamp);
         self.later_stamps.dedup();
         // Wait for two more segments, unless the journal has every change. The first may come from
@@ -131,12 +131,12 @@ impl Source for PostgresSource {
             .last()
             .is_none_or(|it| it.segment.stamp > journal.base)
         {
-            return Err(self.unreadable("a journal file".to_owned()).await);
+            return Err(self.missing_file_error("a journal file".to_owned()).await);
         }
         names.retain(|it| it.segment.stamp >= journal.base);
         let Some(file) = survey.read(&*self.store, names[0]).await else {
             return Err(self
-                .unreadable(format!("the journal file {}", names[0]))
+                .missing_file_error(format!("the journal file {}", names[0]))
                 .await);
         };
         let trailer = blocking(move || Trailer::read(&file)).await?;
@@ -156,7 +156,9 @@ impl Source for PostgresSource {
             return Ok(None);
         };
         let Some(file) = file else {
-            return Err(self.unreadable(format!("the journal file {name}")).await);
+            return Err(self
+                .missing_file_error(format!("the journal file {name}"))
+                .await);
         };
         // If an undecodable entry matters, it shows up as a difference.
         let (changes, _) = blocking(move || trailer.changes(&name, &file)).await?;

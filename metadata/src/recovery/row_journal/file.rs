@@ -179,13 +179,13 @@ impl<'a> Entry<'a> {
                 cells,
             } => {
                 out.push(if is_deleted { DELETE } else { PUT });
-                put_sized(out, table);
+                put_length_prefixed(out, table);
                 out.extend_from_slice(&number.to_le_bytes());
-                put_sized(out, cells);
+                put_length_prefixed(out, cells);
             }
             Self::Trailer(json) => {
                 out.push(TRAILER);
-                put_sized(out, json);
+                put_length_prefixed(out, json);
             }
         }
     }
@@ -193,23 +193,23 @@ impl<'a> Entry<'a> {
     pub(super) fn read(reader: &mut CellReader<'a>) -> Result<Self, Malformed> {
         match reader.u8()? {
             kind @ (PUT | DELETE) => Ok(Self::Row {
-                table: sized(reader)?,
+                table: take_length_prefixed(reader)?,
                 number: reader.u64()?,
                 is_deleted: kind == DELETE,
-                cells: sized(reader)?,
+                cells: take_length_prefixed(reader)?,
             }),
-            TRAILER => Ok(Self::Trailer(sized(reader)?)),
+            TRAILER => Ok(Self::Trailer(take_length_prefixed(reader)?)),
             _ => Err(Malformed("an entry has an unknown type")),
         }
     }
 }
 
-fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
+fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
-fn sized<'a>(reader: &mut CellReader<'a>) -> Result<&'a [u8], Malformed> {
+fn take_length_prefixed<'a>(reader: &mut CellReader<'a>) -> Result<&'a [u8], Malformed> {
     let len = reader.u32()? as usize;
     reader.take(len)
 }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_changed_byte_cut_or_rename_is_detected() {
+    fn corrupted_truncated_or_renamed_file_is_detected() {
         let text = "1-19b7-ab-0-1-cd-19b0-19b7-ef";
         let name = FileName::parse(text).unwrap();
         assert_eq!(name.to_string(), text);

@@ -51,9 +51,9 @@ impl ChainReader {
         loop {
             let head = self.names.first()?.segment;
             if self.prefetched.is_empty() {
-                let listed = self.newer_survey.as_ref().unwrap_or(survey);
+                let listing = self.newer_survey.as_ref().unwrap_or(survey);
                 let next = self.names.iter().rev().take(READ_AHEAD);
-                let reads = Vec::from_iter(next.map(|it| listed.read(store, *it)));
+                let reads = Vec::from_iter(next.map(|it| listing.read(store, *it)));
                 self.prefetched = join_all(reads).await.into();
             }
             let (name, file) = (self.names.pop()?, self.prefetched.pop_front()?);
@@ -61,8 +61,8 @@ impl ChainReader {
                 return Some((name, file));
             }
             let drives = BTreeSet::from_iter(survey.files.values().flatten().copied());
-            let listed = Survey::take(store, Vec::from_iter(drives)).await;
-            let mut chain = listed.chain(head);
+            let listing = Survey::take(store, Vec::from_iter(drives)).await;
+            let mut chain = listing.chain(head);
             let was_merged =
                 !chain.contains(&name) && chain.last().is_some_and(|it| it.segment < name.segment);
             if !was_merged {
@@ -70,7 +70,7 @@ impl ChainReader {
             }
             chain.retain(|it| it.segment >= name.segment);
             *self = Self {
-                newer_survey: Some(listed),
+                newer_survey: Some(listing),
                 ..Self::new(chain)
             };
         }

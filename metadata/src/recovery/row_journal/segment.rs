@@ -96,12 +96,12 @@ impl SegmentWriter {
         walk_rows: usize,
     ) -> Result<Option<Confirmation>, JournalError> {
         let mut reader = self.metadata.journal_snapshot().await?;
-        let (snapshot_info, all) = read_state(&mut reader).await?;
+        let (snapshot_info, journals) = read_state(&mut reader).await?;
         if self.checks_cluster {
             self.check_cluster(&snapshot_info)?;
         }
-        let newest_stamp = all.iter().map(|it| it.stamp).max().unwrap_or(0);
-        let recorded = all.into_iter().find(|it| it.region == self.region);
+        let newest_stamp = journals.iter().map(|it| it.stamp).max().unwrap_or(0);
+        let recorded = journals.into_iter().find(|it| it.region == self.region);
         if let Some(last) = recorded.clone().filter(|it| it.is_current) {
             let name = self.name(&last, &snapshot_info, newest_stamp);
             let catalog = match self.catalog.take() {
@@ -146,12 +146,12 @@ impl SegmentWriter {
         sink: &mut dyn FileSink,
     ) -> Result<(), JournalError> {
         let mut reader = self.metadata.journal_snapshot().await?;
-        let (mut snapshot_info, all) = read_state(&mut reader).await?;
-        if all.is_empty() {
+        let (mut snapshot_info, journals) = read_state(&mut reader).await?;
+        if journals.is_empty() {
             return self.keep_unrecorded_chain(reader, sink).await;
         }
-        let own = all.into_iter().find(|it| it.region == self.region);
-        let Some((mut end, last)) = own.and_then(|it| Some((it.head()?, it))) else {
+        let region_journal = journals.into_iter().find(|it| it.region == self.region);
+        let Some((mut end, last)) = region_journal.and_then(|it| Some((it.head()?, it))) else {
             return Ok(());
         };
         let mut truncations = truncation::since(&mut reader, &last.snapshot).await?;
@@ -261,13 +261,13 @@ struct SnapshotInfo {
 
 async fn read_state(reader: &mut Reader) -> Result<(SnapshotInfo, Vec<RegionJournal>)> {
     let (bounds, mut tx) = (reader.bounds(), reader.tx());
-    let both = pin!(async {
+    let reads = pin!(async {
         Ok((
             read_snapshot_info(&mut tx).await?,
             state::all(&mut tx).await?,
         ))
     });
-    bounds.keep(both).await
+    bounds.keep(reads).await
 }
 
 async fn read_snapshot_info(tx: &mut Tx<'_>) -> Result<SnapshotInfo> {

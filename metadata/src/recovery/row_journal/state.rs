@@ -260,9 +260,9 @@ pub(super) async fn begin_chain(
 ) -> Result<()> {
     // After a dump and reload, the queue has rows with another server's transaction ids. Delete
     // those that this server has not reached, or every segment would take them for new changes.
-    let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
+    let delete_foreign_rows = "DELETE FROM journal_queue WHERE transaction_id >= \
                    CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
-    tx.execute(foreign, values![]).await?;
+    tx.execute(delete_foreign_rows, values![]).await?;
     let expected = expected.as_ref();
     let earlier = expected.map(|it| it.progress.clone()).unwrap_or_default();
     let progress = json(&Progress {

@@ -218,12 +218,12 @@ impl Survey {
             .min()
             .unwrap_or(daily_ms.end);
         let days = daily_ms.start.max(first_ms).div_ceil(DAY_MS)..daily_ms.end.div_ceil(DAY_MS);
-        for all in [Vec::from_iter(self.states().copied()), complete] {
+        for candidates in [Vec::from_iter(self.states().copied()), complete] {
             for point in points {
-                states.extend(all.iter().rfind(|it| it.segment <= point.last));
+                states.extend(candidates.iter().rfind(|it| it.segment <= point.last));
             }
             for day in days.clone() {
-                states.extend(all.iter().rfind(|it| it.taken_ms < day * DAY_MS));
+                states.extend(candidates.iter().rfind(|it| it.taken_ms < day * DAY_MS));
             }
         }
         states
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn another_region_replaces_one_with_a_gap_and_a_later_epoch_wins() {
+    fn plan_prefers_region_without_gap_and_later_epoch() {
         let west = FileName {
             region: 7,
             ..segment(3, 0, 3)

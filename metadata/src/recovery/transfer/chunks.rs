@@ -30,8 +30,8 @@ impl ImageProducer {
 
     /// Returns the cause of a failed read. If the source failed, returns its error instead of the
     /// resulting damaged-image error.
-    pub(super) async fn reason(self, read: ImageError) -> ImageError {
-        match (read, self.0.await) {
+    pub(super) async fn reason(self, read_error: ImageError) -> ImageError {
+        match (read_error, self.0.await) {
             (ImageError::Damaged { .. } | ImageError::NotAnImage, Ok(Err(error))) => error,
             (error, _) => error,
         }

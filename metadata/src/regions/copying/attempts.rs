@@ -79,7 +79,7 @@ impl<'r> Batch<'r> {
         ));
         let mut rows = tx.fetch_batch(&reads).await?;
         let highest_generation = rows.row(dropped).map_or(Ok(0), |row| row.small(0))?;
-        let unread = |(blob, at)| {
+        let initial_entry = |(blob, at)| {
             (
                 blob,
                 LockedBlob {
@@ -92,7 +92,7 @@ impl<'r> Batch<'r> {
         let removed = rows.take(removed);
         let mut batch = Self {
             region,
-            blobs: indexes.into_iter().map(unread).collect(),
+            blobs: indexes.into_iter().map(initial_entry).collect(),
             removed_drives: removed
                 .iter()
                 .map(|row| row.small(0))

@@ -54,24 +54,24 @@ async fn begin(
 ) -> Result<()> {
     let (mut unneeded, mut retried, mut reserved) = (Vec::new(), Vec::new(), Vec::new());
     let mut by_generation = BTreeMap::<u32, Vec<BlobId>>::new();
-    for (blob, found) in &batch.blobs {
-        if !found.is_missing {
+    for (blob, locked) in &batch.blobs {
+        if !locked.is_missing {
             unneeded.push(*blob);
             continue;
         }
-        let (copy, mut targets) = (&copies[found.at], BTreeSet::new());
+        let (copy, mut targets) = (&copies[locked.at], BTreeSet::new());
         for (index, drive) in &copy.targets {
             targets.insert((index.0, tx.drives().stored_number(Some(*drive))?));
         }
-        if !found.is_pending
+        if !locked.is_pending
             || targets
                 .iter()
                 .any(|it| batch.removed_drives.contains(&it.1))
         {
             continue;
         }
-        retried.extend((!found.strays.is_empty()).then_some(blob));
-        let generation = found.highest_generation + 1;
+        retried.extend((!locked.strays.is_empty()).then_some(blob));
+        let generation = locked.highest_generation + 1;
         let until_ms = tx
             .now_ms()
             .saturating_add(ATTEMPT_MS + copy.len / SLOWEST_BYTES_PER_MS);
@@ -85,7 +85,7 @@ async fn begin(
             ));
         }
         by_generation.entry(generation).or_default().push(*blob);
-        outcomes[found.at] = BeginOutcome::Generation(Generation(generation));
+        outcomes[locked.at] = BeginOutcome::Generation(Generation(generation));
     }
     let region = batch.region.as_str();
     let (blob_ids, reserved) = (blob_list(&unneeded)?, list(reserved)?);
@@ -150,8 +150,8 @@ async fn settle(
     let region = batch.region.as_str();
     let (mut settled, mut used_reservations, mut placed) = (Vec::new(), Vec::new(), Vec::new());
     let mut unwritten = Vec::<(FragmentId, u32)>::new();
-    for (blob, found) in &batch.blobs {
-        let SettleCopy { to, debts, .. } = &copies[found.at];
+    for (blob, locked) in &batch.blobs {
+        let SettleCopy { to, debts, .. } = &copies[locked.at];
         let (generation, packed) = (to.generation, tx.drives().pack(&to.drives)?);
         let written = || numbers(&packed).filter(|(_, drive)| *drive != 0);
         let is_reserved = |(index, drive)| {
@@ -163,9 +163,9 @@ async fn settle(
                 drive,
                 is_doomed: false,
             };
-            found.strays.contains(&stray) && !batch.removed_drives.contains(&drive)
+            locked.strays.contains(&stray) && !batch.removed_drives.contains(&drive)
         };
-        if !found.is_missing || !written().all(is_reserved) {
+        if !locked.is_missing || !written().all(is_reserved) {
             continue;
         }
         let (id, layout) = (hex::encode(blob.as_bytes()), to.layout.to_string());
@@ -177,7 +177,7 @@ async fn settle(
             generation.0,
             layout,
             hex::encode(&packed),
-            found.highest_generation,
+            locked.highest_generation,
         ));
         for (index, drive) in debts {
             unwritten.push((
@@ -186,7 +186,7 @@ async fn settle(
             ));
         }
         settled.push(*blob);
-        outcomes[found.at] = SwitchOutcome::Applied;
+        outcomes[locked.at] = SwitchOutcome::Applied;
     }
     let unwritten = debts::rows_to_insert(
         unwritten

@@ -213,8 +213,8 @@ async fn read_pages(
     let mut pages: Vec<Vec<PackedQueuedCopy>> = queues
         .into_iter()
         .map(|(id, bucket, page)| {
-            let is_named = rows.row(bucket).is_some_and(|row| names(&row, region));
-            read_page(id, is_named, &rows.take(page), &mut shared)
+            let is_named_by_bucket = rows.row(bucket).is_some_and(|row| names(&row, region));
+            read_page(id, is_named_by_bucket, &rows.take(page), &mut shared)
         })
         .collect::<Result<_, _>>()?;
     let needed: Vec<&mut QueuedCopy> = pages
@@ -329,11 +329,11 @@ fn read_page(
 }
 
 fn checksum(row: &Row) -> Option<StoredChecksum> {
-    let of_version: Option<Attributes> = row.optional_json(6).ok()?;
-    let of_version = of_version
+    let from_version: Option<Attributes> = row.optional_json(6).ok()?;
+    let from_version = from_version
         .and_then(|it| it.checksum)
         .filter(|it| !it.composite);
-    of_version.or_else(|| row.optional_json(7).ok()?)
+    from_version.or_else(|| row.optional_json(7).ok()?)
 }
 
 /// The bandwidth limits between all regions.

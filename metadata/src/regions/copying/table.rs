@@ -107,8 +107,8 @@ impl Policies {
 
     /// Returns the regions that any policy names.
     pub(crate) fn regions(&self) -> BTreeSet<&Region> {
-        let find_by_name = self.0.iter().flat_map(|policy| &policy.regions);
-        find_by_name.map(|it| &it.region).collect()
+        let policy_regions = self.0.iter().flat_map(|policy| &policy.regions);
+        policy_regions.map(|it| &it.region).collect()
     }
 
     /// Returns the policies that name `region`.
@@ -147,15 +147,19 @@ impl Policies {
     /// Returns an object's destinations under the policies of its storage class and its bucket. The
     /// class's policy, if any, determines how it is stored.
     pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> CopyPlan {
-        let of_class = self.find_by_name(&class_of(object.attributes));
-        let of_bucket = self.find_by_name(&bucket.policy);
-        let stored_by = self.storage_policy(bucket, object.attributes);
-        let to = destinations(of_class.into_iter().chain(of_bucket), bucket, object);
-        let class = of_class.filter(|class| to.iter().any(|it| class.names(&it.region)));
+        let class_policy = self.find_by_name(&class_of(object.attributes));
+        let bucket_policy = self.find_by_name(&bucket.policy);
+        let layout_policy = self.storage_policy(bucket, object.attributes);
+        let to = destinations(
+            class_policy.into_iter().chain(bucket_policy),
+            bucket,
+            object,
+        );
+        let class = class_policy.filter(|class| to.iter().any(|it| class.names(&it.region)));
         CopyPlan {
             bucket: bucket.id,
             class: class.map(|it| it.name.clone()),
-            policy: stored_by.map(|it| it.name.clone()).unwrap_or_default(),
+            policy: layout_policy.map(|it| it.name.clone()).unwrap_or_default(),
             to,
         }
     }
@@ -262,7 +266,7 @@ impl CopyPlan {
         priority: CopyPriority,
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
-        let plans = to.map(|to| {
+        let inserts = to.map(|to| {
             // An objective applies only to acknowledged writes, so neither a backfill nor a waiting
             // request can miss it.
             let objective = to
@@ -270,7 +274,7 @@ impl CopyPlan {
                 .filter(|_| priority == CopyPriority::Written);
             let due_ms =
                 objective.map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1000)));
-            let debt = values![
+            let copy_values = values![
                 to.region.as_str(),
                 self.bucket.0,
                 &self.policy,
@@ -278,10 +282,10 @@ impl CopyPlan {
                 now_ms,
                 due_ms
             ];
-            Statement::new(sql, &[&debt[..], bytes].concat())
+            Statement::new(sql, &[&copy_values[..], bytes].concat())
         });
         let class = self.class.iter().map(|it| classes::record(self.bucket, it));
-        class.chain(plans).collect()
+        class.chain(inserts).collect()
     }
 }
 
@@ -516,10 +520,11 @@ async fn cancel_unwanted_between(
     for row in reasons {
         let policy: Option<Policy> = row.optional_json(2)?;
         let rules: BucketReplication = row.optional_json(3)?.unwrap_or_default();
-        let of_bucket: Option<Policy> = row.optional_json(4)?;
-        let by_bucket =
-            row.truth(5)? || rules.names(region) || of_bucket.is_some_and(|it| it.names(region));
-        if policy.is_some_and(|policy| policy.names(region) || by_bucket) {
+        let bucket_policy: Option<Policy> = row.optional_json(4)?;
+        let is_named_by_bucket = row.truth(5)?
+            || rules.names(region)
+            || bucket_policy.is_some_and(|it| it.names(region));
+        if policy.is_some_and(|policy| policy.names(region) || is_named_by_bucket) {
             continue;
         }
         let (bucket, policy) = (row.signed(0)?, row.text(1)?);

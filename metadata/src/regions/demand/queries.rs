@@ -66,7 +66,7 @@ pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let policies = rows.take(policies);
     let policies = policies.iter().map(|row| row.json(0));
     let policies: Vec<Policy> = policies.collect::<Result<_, _>>()?;
-    let mut all = BTreeMap::new();
+    let mut usages = BTreeMap::new();
     for policy in &policies {
         for rule in &policy.on_demand {
             let unused = DemandUsage {
@@ -80,7 +80,7 @@ pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
                 awaits_backfill: false,
                 has_released: false,
             };
-            all.insert((rule.region.clone(), policy.name.clone()), unused);
+            usages.insert((rule.region.clone(), policy.name.clone()), unused);
         }
     }
     for row in rows.take(totals) {
@@ -98,10 +98,10 @@ pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
             policy: name.clone(),
         };
         if usage.rule.is_some() || usage.blobs > 0 {
-            all.insert((region, name), usage);
+            usages.insert((region, name), usage);
         }
     }
-    Ok(all.into_values().collect())
+    Ok(usages.into_values().collect())
 }
 
 /// Selects a blob's length if a copy on demand can be queued: a version uses the blob, and the

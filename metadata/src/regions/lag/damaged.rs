@@ -90,26 +90,26 @@ pub(super) async fn all(tx: &mut Tx<'_>, limit: u64) -> Result<Damage> {
     let mut damage = Damage::default();
     let sql = "SELECT region, COUNT(*) FROM (SELECT region FROM debts ORDER BY blob_id LIMIT $1) AS front \
                GROUP BY region";
-    let (mut debts, mut with_debts) = (0, BTreeSet::new());
+    let (mut debt_count, mut regions_with_debts) = (0, BTreeSet::new());
     for row in tx.fetch(sql, values![limit + 1]).await? {
-        with_debts.insert(region(&row, 0)?);
-        debts += row.number(1)?;
+        regions_with_debts.insert(region(&row, 0)?);
+        debt_count += row.number(1)?;
     }
-    if debts == 0 {
+    if debt_count == 0 {
         return Ok(damage);
     }
-    if debts > limit {
-        let added = regions::queries::regions(tx).await?;
-        if added.is_empty() {
+    if debt_count > limit {
+        let all_regions = regions::queries::regions(tx).await?;
+        if all_regions.is_empty() {
             return Ok(damage);
         }
         if damage.add_from_index(tx, limit).await? {
             return Ok(damage);
         }
-        damage.incomplete.extend(with_debts);
+        damage.incomplete.extend(regions_with_debts);
         damage
             .incomplete
-            .extend(added.into_iter().map(|it| it.name));
+            .extend(all_regions.into_iter().map(|it| it.name));
     }
     let sql = damaged_among!(
         "SELECT DISTINCT blob_id, region FROM (SELECT blob_id, region FROM debts ORDER BY blob_id LIMIT $1) AS front"
@@ -191,15 +191,18 @@ impl Damage {
             "SELECT blob_id, (SELECT region FROM placement_sets WHERE set_id = $2) AS region \
              FROM set_members WHERE set_id = $2 ORDER BY blob_id LIMIT $1"
         );
-        let mut left = limit;
+        let mut remaining_blobs = limit;
         for set in &sets {
             let blobs = set.number(2)?;
-            if blobs > left || handles.len() > MAX_SETS {
+            if blobs > remaining_blobs || handles.len() > MAX_SETS {
                 self.incomplete.insert(region(set, 1)?);
             }
-            if left > 0 && handles.len() <= MAX_SETS {
-                handles.push(reads.add(Statement::new(members, values![left, set.signed(0)?])));
-                left = left.saturating_sub(blobs);
+            if remaining_blobs > 0 && handles.len() <= MAX_SETS {
+                handles.push(reads.add(Statement::new(
+                    members,
+                    values![remaining_blobs, set.signed(0)?],
+                )));
+                remaining_blobs = remaining_blobs.saturating_sub(blobs);
             }
         }
         let mut rows = tx.fetch_batch(&reads).await?;
@@ -214,8 +217,8 @@ impl Damage {
         for row in rows {
             let copy = (region(row, 0)?, row.text(1)?, row.blob(2)?);
             let region_bucket = (copy.0.clone(), BucketId(row.signed(8)?));
-            let of_bucket = self.versions.entry(region_bucket).or_default();
-            let version = of_bucket.entry(row.uuid(9)?).or_default();
+            let bucket_versions = self.versions.entry(region_bucket).or_default();
+            let version = bucket_versions.entry(row.uuid(9)?).or_default();
             version.key = row.bytes(10)?;
             version.lacks_source |= !row.truth(7)?;
             let kind = row.number(6)?;

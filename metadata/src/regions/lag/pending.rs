@@ -46,18 +46,20 @@ pub(super) struct Pending {
 
 /// Counts all queues, which share a budget of `max_rows` rows. Must run in a database snapshot.
 pub(super) async fn all(tx: &mut Tx<'_>, max_rows: u64) -> Result<Vec<Pending>> {
-    let mut all = buckets(tx).await?;
-    if all.is_empty() {
-        return Ok(all);
+    let mut backlogs = buckets(tx).await?;
+    if backlogs.is_empty() {
+        return Ok(backlogs);
     }
-    let limit = (max_rows / all.len() as u64).max(MIN_ROWS_PER_QUEUE.min(max_rows));
+    let limit = (max_rows / backlogs.len() as u64).max(MIN_ROWS_PER_QUEUE.min(max_rows));
     let mut reads = Reads::new();
-    let handles: Vec<_> = all
+    let handles: Vec<_> = backlogs
         .iter()
-        .map(|pending| PRIORITIES.map(|priority| reads.add(front(pending, priority, limit + 1))))
+        .map(|pending| {
+            PRIORITIES.map(|priority| reads.add(sum_queue_front(pending, priority, limit + 1)))
+        })
         .collect();
     let mut rows = tx.fetch_batch(&reads).await?;
-    for (pending, handles) in all.iter_mut().zip(handles) {
+    for (pending, handles) in backlogs.iter_mut().zip(handles) {
         for (queue, handle) in pending.queues.iter_mut().zip(handles) {
             if let Some(row) = rows.row(handle) {
                 *queue = read_amount(&row)?;
@@ -65,11 +67,14 @@ pub(super) async fn all(tx: &mut Tx<'_>, max_rows: u64) -> Result<Vec<Pending>> 
             }
         }
     }
-    let has_estimates = all.iter().flat_map(|it| it.queues).any(|it| it.is_estimate);
+    let has_estimates = backlogs
+        .iter()
+        .flat_map(|it| it.queues)
+        .any(|it| it.is_estimate);
     if has_estimates && tx.dialect() == Dialect::Postgres {
-        estimate(tx, max_rows, &mut all).await?;
+        estimate(tx, max_rows, &mut backlogs).await?;
     }
-    Ok(all)
+    Ok(backlogs)
 }
 
 /// Finds the regions and buckets with pending copies by skipping through the index.
@@ -98,7 +103,7 @@ async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<Pending>> {
     rows.into_iter().map(read).collect()
 }
 
-fn front(pending: &Pending, priority: u64, limit: u64) -> Statement<'_> {
+fn sum_queue_front(pending: &Pending, priority: u64, limit: u64) -> Statement<'_> {
     Statement::new(
         "SELECT COUNT(*), CAST(COALESCE(SUM(len), 0) AS BIGINT), MIN(since_ms), MIN(due_ms) \
          FROM (SELECT len, since_ms, due_ms FROM owed_copies WHERE region = $1 AND bucket_id = $2 AND turn = $3 \
@@ -109,20 +114,20 @@ fn front(pending: &Pending, priority: u64, limit: u64) -> Statement<'_> {
 
 /// Raises the amounts of the queues that were not read to their end, from a sample of about `limit`
 /// rows.
-async fn estimate(tx: &mut Tx<'_>, limit: u64, all: &mut [Pending]) -> Result<()> {
+async fn estimate(tx: &mut Tx<'_>, limit: u64, backlogs: &mut [Pending]) -> Result<()> {
     let sql =
         "SELECT pg_relation_size('owed_copies') / CAST(current_setting('block_size') AS BIGINT)";
     let pages = tx.number_or_zero(sql, values![]).await?;
-    let one_in = (pages * ROWS_PER_PAGE).div_ceil(limit.max(1)).max(1);
+    let sampling_divisor = (pages * ROWS_PER_PAGE).div_ceil(limit.max(1)).max(1);
     // The fixed seed keeps the figures stable while the table is unchanged.
     let sql = "SELECT region, bucket_id, turn, COUNT(*) * $1, CAST(SUM(len) * $1 AS BIGINT), MIN(since_ms), MIN(due_ms) \
                FROM owed_copies TABLESAMPLE SYSTEM (100.0 / $1) REPEATABLE (0) GROUP BY region, bucket_id, turn";
     let mut sampled = BTreeMap::new();
-    for row in tx.fetch(sql, values![one_in]).await? {
+    for row in tx.fetch(sql, values![sampling_divisor]).await? {
         let queue = (region(&row, 0)?, row.signed(1)?, row.number(2)?);
         sampled.insert(queue, read_amount(&row.without(3))?);
     }
-    for pending in all {
+    for pending in backlogs {
         for (queue, priority) in pending.queues.iter_mut().zip(PRIORITIES) {
             let sample = sampled.get(&(pending.region.clone(), pending.bucket_id, priority));
             if let Some(sample) = sample.filter(|_| queue.is_estimate) {

@@ -99,17 +99,17 @@ pub async fn pin_jobs(tx: &mut Tx<'_>) -> Result<Vec<PinJob>> {
                AND (is_settled = 0 OR expires_ms <= $2 OR (SELECT 1 FROM buckets WHERE buckets.bucket_id = pins.bucket_id) IS NULL) \
                ORDER BY expires_ms";
     let (now_ms, mut jobs) = (tx.trusted_ms(), Vec::new());
-    let mut known = BTreeMap::from([(None, None)]);
+    let mut buckets_by_id = BTreeMap::from([(None, None)]);
     for row in tx.fetch(sql, values![region.as_str(), now_ms]).await? {
         let id = row.optional_signed(3)?.map(BucketId);
-        if let Some(bucket) = id.filter(|_| !known.contains_key(&id)) {
-            known.insert(id, buckets::queries::of_id(tx, bucket).await?);
+        if let Some(bucket) = id.filter(|_| !buckets_by_id.contains_key(&id)) {
+            buckets_by_id.insert(id, buckets::queries::of_id(tx, bucket).await?);
         }
         jobs.push(PinJob {
             id: row.uuid(0)?,
             region: region.clone(),
             prefix: row.bytes(1)?,
-            bucket: known[&id].clone().filter(|it| it.admits(region)),
+            bucket: buckets_by_id[&id].clone().filter(|it| it.admits(region)),
             stored: row.text(2)?,
             progress: row.json(2)?,
         });

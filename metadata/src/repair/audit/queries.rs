@@ -56,14 +56,14 @@ pub async fn audit_size_up_to(tx: &mut Tx<'_>, limit: u64) -> Result<AuditSize> 
     let row = row.ok_or_else(|| MetadataError::Corrupt("no sizes".to_owned()))?;
     let (versions, blobs, bytes) = (row.number(0)?, row.number(1)?, row.number(2)?);
     // Counters can be wrong, even negative, in a store that needs an audit.
-    let raised = |counted: u64, hit_limit: bool, column| match hit_limit {
+    let count_or_estimate = |counted: u64, hit_limit: bool, column| match hit_limit {
         true => Ok::<_, MetadataError>(counted.max(row.signed(column)?.try_into().unwrap_or(0))),
         false => Ok(counted),
     };
     Ok(AuditSize {
-        versions: raised(versions, versions > limit, 3)?,
-        blobs: raised(blobs, blobs > limit, 3)?,
-        bytes: raised(bytes, blobs > limit, 4)?,
+        versions: count_or_estimate(versions, versions > limit, 3)?,
+        blobs: count_or_estimate(blobs, blobs > limit, 3)?,
+        bytes: count_or_estimate(bytes, blobs > limit, 4)?,
         is_estimate: versions.max(blobs) > limit,
     })
 }
@@ -160,7 +160,7 @@ pub(crate) async fn versions(
 
 fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit> {
     let sequence = row.number(2)?;
-    let named = match row.optional_text(11)? {
+    let bucket_info = match row.optional_text(11)? {
         Some(name) => Some((name, row.text(12)?)),
         None => None,
     };
@@ -169,14 +169,14 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         None => None,
     };
     let last_modified_ms = row.number_lossy(8)?;
-    let oldest = match row.optional_small::<u64>(28)? {
+    let oldest_change = match row.optional_small::<u64>(28)? {
         Some(number) => Some((number, row.number(29)?)),
         None => None,
     };
     // If the change log was trimmed, versions older than its first row are assumed to have been
     // logged. If the log is empty, all versions are. A version dated in the future was written
     // while the clock was ahead, and may be just as old.
-    let may_be_trimmed = match oldest {
+    let may_be_trimmed = match oldest_change {
         None => true,
         Some((number, at_ms)) => {
             number > 1 && (last_modified_ms <= at_ms || last_modified_ms > now_ms)
@@ -193,7 +193,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
             key: row.bytes(1)?,
             sequence,
         },
-        bucket: named,
+        bucket: bucket_info,
         version_id: row.text_lossy(3)?,
         is_current: row.truth(4)?,
         is_marker: row.truth(5)?,

@@ -305,11 +305,11 @@ fn forbidden(removed: &str, at_ms: u64) -> Option<&'static str> {
 impl ChangeAudit {
     /// Whether the key's current state can't have resulted from this change and later ones.
     pub fn is_contradicted(&self) -> bool {
-        let ahead_of_key = self.head_sequence.is_some_and(|last| self.sequence > last);
-        let still_older = self
+        let is_ahead_of_head = self.head_sequence.is_some_and(|last| self.sequence > last);
+        let is_version_older = self
             .version_sequence
             .is_some_and(|version| version < self.sequence);
-        ahead_of_key || (still_older && self.kind != "update")
+        is_ahead_of_head || (is_version_older && self.kind != "update")
     }
 }
 

@@ -10,9 +10,9 @@ impl Metadata {
     /// Classifies a fragment that was found on a drive where no placement is known to expect it. A
     /// fragment that is not needed is recorded as a stray, to be deleted later.
     #[boxed]
-    pub async fn record_found_fragment(&self, note: ClassifyFragment) -> Result<FragmentClass> {
-        self.number_drives([Some(note.found.drive), note.seen_on].into_iter())
+    pub async fn record_found_fragment(&self, request: ClassifyFragment) -> Result<FragmentClass> {
+        self.number_drives([Some(request.found.drive), request.seen_on].into_iter())
             .await?;
-        self.run(note).await
+        self.run(request).await
     }
 }

@@ -117,13 +117,13 @@ impl Apply for CollectTasks {
         }
         let sql = "SELECT task_number, claimed_until_ms FROM move_tasks \
                    WHERE lease = $1 AND generation = $2 AND worker = $3";
-        let left = tx
+        let remaining = tx
             .fetch(
                 sql,
                 values![&task_owner.lease, task_owner.generation, task_owner.worker],
             )
             .await?;
-        for row in left {
+        for row in remaining {
             match row.number(1)? {
                 0 => tasks.waiting.push(row.number(0)?),
                 _ => tasks.running.push(row.number(0)?),

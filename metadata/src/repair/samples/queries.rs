@@ -18,7 +18,7 @@ pub(crate) async fn due(
     limit: usize,
 ) -> Result<Vec<Sample>> {
     let now_ms = tx.now_ms();
-    let all = i64::from(!tx.has_regions());
+    let is_single_region = i64::from(!tx.has_regions());
     let rows = tx
         .fetch(
             concat!(
@@ -26,7 +26,7 @@ pub(crate) async fn due(
                 concerns_region!("samples", "$3", "$4"),
                 " ORDER BY due_ms, blob_id LIMIT $2"
             ),
-            values![now_ms, limit, all, region.as_str(), floor],
+            values![now_ms, limit, is_single_region, region.as_str(), floor],
         )
         .await?;
     rows.iter()

@@ -109,7 +109,9 @@ pub(crate) async fn candidates(
     (from, end): (&[u8], &[u8]),
     limit: usize,
 ) -> Result<Option<VecDeque<Candidate>>> {
-    let Some((delimiter, behind)) = scan.delimiter.and_then(|it| Some((it, successor(it)?))) else {
+    let Some((delimiter, delimiter_successor)) =
+        scan.delimiter.and_then(|it| Some((it, successor(it)?)))
+    else {
         return Ok(None);
     };
     let visible = tx.dialect().pick(
@@ -120,9 +122,17 @@ pub(crate) async fn candidates(
         skip_scan!(in_history, after_entry_on_sqlite),
         skip_scan!(in_history, after_entry_on_postgres),
     );
-    let (mut reads, mut scans, rest) = (Reads::new(), Vec::new(), scan.prefix.len() + 1);
+    let (mut reads, mut scans, suffix_start) = (Reads::new(), Vec::new(), scan.prefix.len() + 1);
     for (bucket, cut) in view.layers() {
-        let values = values![bucket.0, from, rest, delimiter, &behind, limit, end];
+        let values = values![
+            bucket.0,
+            from,
+            suffix_start,
+            delimiter,
+            &delimiter_successor,
+            limit,
+            end
+        ];
         scans.push(reads.add(Statement::new(visible, values)));
         scans.extend((cut != PRESENT).then(|| reads.add(Statement::new(past, values))));
     }
@@ -156,7 +166,7 @@ pub(crate) async fn keys_in_history(
     limit: usize,
 ) -> Result<Vec<Vec<u8>>> {
     // No key contains the byte 0xFE, because keys are UTF-8.
-    let [delimiter, behind]: [&[u8]; 2] = if by_folder {
+    let [delimiter, delimiter_successor]: [&[u8]; 2] = if by_folder {
         [b"/", b"0"]
     } else {
         [b"\xfe", b"\xff"]
@@ -165,11 +175,19 @@ pub(crate) async fn keys_in_history(
         skip_scan!(in_history, after_entry_on_sqlite),
         skip_scan!(in_history, after_entry_on_postgres),
     );
-    let (from, rest, end) = (from.max(prefix), prefix.len() + 1, end_of(prefix));
+    let (from, suffix_start, end) = (from.max(prefix), prefix.len() + 1, end_of(prefix));
     let rows = tx
         .fetch(
             sql,
-            values![bucket.0, from, rest, delimiter, behind, limit, &end],
+            values![
+                bucket.0,
+                from,
+                suffix_start,
+                delimiter,
+                delimiter_successor,
+                limit,
+                &end
+            ],
         )
         .await?;
     rows.iter().map(|row| row.bytes(0)).collect()

@@ -34,7 +34,7 @@ fn wanted_selections(
     bucket: &Bucket,
     classes: &[String],
     policies: &Policies,
-    reach: &RegionAvailability,
+    availability: &RegionAvailability,
     existing: &Selections,
 ) -> Result<Selections> {
     let mut wanted_selections = Selections::new();
@@ -44,14 +44,18 @@ fn wanted_selections(
     {
         return Ok(wanted_selections);
     }
-    if !reach.offline.is_empty() {
+    if !availability.offline.is_empty() {
         wanted_selections.extend(
             existing
                 .keys()
                 .map(|region| (region.clone(), String::new())),
         );
     }
-    for region in reach.regions.iter().filter(|_| reach.regions.len() > 1) {
+    for region in availability
+        .regions
+        .iter()
+        .filter(|_| availability.regions.len() > 1)
+    {
         if policies.replicates(bucket, classes, region) {
             let rules = bucket
                 .replication
@@ -66,7 +70,7 @@ fn wanted_selections(
                 .map(|it| (&it.name, &it.filters));
             let filters = BTreeMap::from_iter(filters);
             let selection = match filters.get(&bucket.policy) {
-                Some(own) if own.is_empty() => json(&"all")?,
+                Some(bucket_filters) if bucket_filters.is_empty() => json(&"all")?,
                 _ => json(&(&bucket.policy, filters, rules))?,
             };
             wanted_selections.insert(region.clone(), selection);
@@ -84,10 +88,10 @@ async fn stored_selections(
         "SELECT bucket_id, region, selection FROM safe_points WHERE bucket_id BETWEEN $1 AND $2";
     let mut stored_selections = BTreeMap::<_, Selections>::new();
     for row in tx.fetch(sql, values![first, last]).await? {
-        let of_bucket = stored_selections
+        let bucket_selections = stored_selections
             .entry(BucketId(row.signed(0)?))
             .or_default();
-        of_bucket.insert(region(&row, 1)?, row.text(2)?);
+        bucket_selections.insert(region(&row, 1)?, row.text(2)?);
     }
     Ok(stored_selections)
 }
@@ -95,7 +99,7 @@ async fn stored_selections(
 /// Returns a command for each bucket whose rows need to change.
 pub(crate) async fn plan(
     tx: &mut Tx<'_>,
-    reach: &RegionAvailability,
+    availability: &RegionAvailability,
 ) -> Result<Vec<AlignSafePoints>> {
     let (policies, mut classes) = (Policies::fetch(tx).await?, classes::all(tx).await?);
     let (mut stored_selections, mut commands) =
@@ -114,11 +118,11 @@ pub(crate) async fn plan(
     {
         let existing = stored_selections.remove(&bucket.id).unwrap_or_default();
         let classes = classes.remove(&bucket.id).unwrap_or_default();
-        if wanted_selections(&bucket, &classes, &policies, reach, &existing)? != existing {
+        if wanted_selections(&bucket, &classes, &policies, availability, &existing)? != existing {
             commands.push(AlignSafePoints {
                 bucket: bucket.id,
                 starts_history: !bucket.mode.has_history(),
-                reach: reach.clone(),
+                availability: availability.clone(),
             });
         }
     }
@@ -130,7 +134,7 @@ pub(crate) struct AlignSafePoints {
     bucket: BucketId,
     /// Whether the command turns history on. Only then does it block the bucket's writes.
     starts_history: bool,
-    reach: RegionAvailability,
+    availability: RegionAvailability,
 }
 
 #[boxed]
@@ -156,7 +160,7 @@ impl Apply for AlignSafePoints {
             classes::of_bucket(tx, id).await?,
         );
         let wanted_selections =
-            wanted_selections(&bucket, &classes, &policies, &self.reach, &existing)?;
+            wanted_selections(&bucket, &classes, &policies, &self.availability, &existing)?;
         if self.starts_history && !wanted_selections.is_empty() {
             histories::enable_history(tx, &bucket.name).await?;
         }

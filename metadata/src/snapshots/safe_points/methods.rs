@@ -35,8 +35,8 @@ impl Metadata {
     /// # Errors
     /// If the database fails.
     #[boxed]
-    pub async fn align_safe_points(&self, reach: &RegionAvailability) -> Result<bool> {
-        let commands = run_query!(self.snapshot, align::plan(reach))?;
+    pub async fn align_safe_points(&self, availability: &RegionAvailability) -> Result<bool> {
+        let commands = run_query!(self.snapshot, align::plan(availability))?;
         let was_aligned = commands.is_empty();
         for command in commands.into_iter().take(ALIGNED_AT_ONCE) {
             self.run(command).await?;

@@ -151,10 +151,10 @@ impl FirstCuts {
         for row in tx.fetch(sql, values![]).await? {
             cuts.push((BucketId(row.signed(0)?), row.number(1)?, row.number(2)?));
         }
-        let has_choice = cuts.windows(2).any(|it| it[0].0 == it[1].0);
+        let has_several_per_bucket = cuts.windows(2).any(|it| it[0].0 == it[1].0);
         Ok(Self::among(
             &cuts,
-            &LostObjectCuts::read(tx, has_choice).await?,
+            &LostObjectCuts::read(tx, has_several_per_bucket).await?,
         ))
     }
 
@@ -162,11 +162,11 @@ impl FirstCuts {
     /// named. A bucket's entries must be in order.
     fn among(cuts: &[(BucketId, u64, u64)], losses: &LostObjectCuts) -> Self {
         let newest_ms = BTreeMap::from_iter(cuts.iter().map(|it| (it.0, it.2)));
-        let of_last_loss = cuts
+        let last_loss_cuts = cuts
             .iter()
             .filter(|it| it.2 + SAME_LOSS_WINDOW_MS >= newest_ms[&it.0]);
         let mut first = BTreeMap::new();
-        for &(bucket, cut, _) in of_last_loss {
+        for &(bucket, cut, _) in last_loss_cuts {
             if !first.contains_key(&bucket) || losses.in_cut(bucket, cut) == 0 {
                 first.insert(bucket, cut);
             }
@@ -503,13 +503,13 @@ impl Recovered {
     }
 
     fn count(&mut self, survivor: Survivor) {
-        let returned = RestoredObject {
+        let restored_object = RestoredObject {
             key: survivor.version.key,
             written_ms: survivor.version.last_modified_ms,
         };
         match survivor.is_deleted {
-            true => self.undeleted.push(returned),
-            false => self.restored.push(returned),
+            true => self.undeleted.push(restored_object),
+            false => self.restored.push(restored_object),
         }
     }
 
@@ -618,7 +618,7 @@ impl Apply for RecoveryStep {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Recovered> {
         let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
-        let (bucket, mut done) = (
+        let (bucket, mut recovered) = (
             bucket.ok_or(MetadataError::NoSuchBucket)?,
             self.recovered.clone(),
         );
@@ -627,7 +627,8 @@ impl Apply for RecoveryStep {
             write::lock_key(tx, bucket.id, &lookup.key).await?;
             // A client may have changed the key since the plan.
             let mut newest = survivors::newest(tx, std::slice::from_ref(lookup)).await?;
-            let Some(mut survivor) = done.admit(&lookup.key, *if_deleted, newest.remove(0)) else {
+            let Some(mut survivor) = recovered.admit(&lookup.key, *if_deleted, newest.remove(0))
+            else {
                 continue;
             };
             if let Some(later) = self.later_protection(tx, lookup).await?
@@ -635,20 +636,20 @@ impl Apply for RecoveryStep {
                     .keep(tx, bucket.id, &mut survivor.version, &later)
                     .await?
             {
-                done.fail(&lookup.key, &ENCRYPTED_SINCE);
+                recovered.fail(&lookup.key, &ENCRYPTED_SINCE);
                 continue;
             }
             match self.restore_survivor(tx, &bucket, &survivor).await {
-                Ok(()) => done.count(survivor),
+                Ok(()) => recovered.count(survivor),
                 // These errors occur before the command has written anything.
                 Err(
                     refusal @ (MetadataError::Lost
                     | MetadataError::OverQuota(_)
                     | MetadataError::Locked),
-                ) => done.fail(&lookup.key, &refusal),
+                ) => recovered.fail(&lookup.key, &refusal),
                 Err(error) => return Err(error),
             }
         }
-        Ok(done)
+        Ok(recovered)
     }
 }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_is_noticed_and_forgotten() {
+    fn slow_disk_is_detected_and_recovery_clears_it() {
         let stalls = Stalls::new(2);
         let repeat = |count, micros, rows| {
             (0..count).for_each(|_| stalls.record(Duration::from_micros(micros), rows));

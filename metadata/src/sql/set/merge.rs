@@ -87,8 +87,8 @@ pub(super) async fn write(tx: &mut Tx<'_>, members: &[Waiting<u64>]) -> Result<V
     let statements = Vec::from_iter(groups.iter().zip(&arrays).map(|it| it.0.merged(it.1)));
     if groups.iter().all(Group::has_same_expected_counts) && tx.try_buffer(&statements) {
         let assumed = |it: &OwnedStatement| it.statement.assumed_count();
-        let of_member = |it: &Waiting<u64>| it.statements.iter().map(assumed).collect();
-        return Ok(members.iter().map(of_member).collect());
+        let assumed_counts = |it: &Waiting<u64>| it.statements.iter().map(assumed).collect();
+        return Ok(members.iter().map(assumed_counts).collect());
     }
     let (_, row) = tx.send_combined(&statements).await?;
     let mut results = empty_results(members);
@@ -109,11 +109,11 @@ impl<'w> Group<'w> {
 
     /// Whether the merged statement can check the counts of all members.
     fn has_same_expected_counts(&self) -> bool {
-        let need = |it: &Statement<'_>| (it.is_counted, it.expected);
-        let first = need(self.first());
+        let count_requirement = |it: &Statement<'_>| (it.is_counted, it.expected);
+        let first = count_requirement(self.first());
         self.uses
             .iter()
-            .all(|it| need(&it.collected.statement) == first)
+            .all(|it| count_requirement(&it.collected.statement) == first)
     }
 
     fn distinct(&self) -> Vec<&[MemberStatement<'w>]> {
@@ -174,8 +174,8 @@ fn columns<'u, 'w: 'u>(uses: impl Iterator<Item = &'u MemberStatement<'w>>) -> V
 }
 
 fn empty_results<R: Clone + Default>(members: &[Waiting<R>]) -> Vec<Vec<R>> {
-    let of_member = |it: &Waiting<R>| vec![R::default(); it.statements.len()];
-    members.iter().map(of_member).collect()
+    let default_results = |it: &Waiting<R>| vec![R::default(); it.statements.len()];
+    members.iter().map(default_results).collect()
 }
 
 const ID_LEN: usize = 16;

@@ -22,7 +22,10 @@ pub(in crate::sql) fn of_read(read: &Statement<'_>) -> Option<&'static str> {
     read.set_sql.or_else(|| {
         is_plain.then(|| {
             cached(read.sql, || {
-                format!("SELECT CAST(member AS BIGINT), {}", for_each(read.sql))
+                format!(
+                    "SELECT CAST(member AS BIGINT), {}",
+                    lateral_per_member(read.sql)
+                )
             })
         })
     })
@@ -35,12 +38,17 @@ pub(super) fn of_write(write: &Statement<'_>) -> Option<&'static str> {
     write.set_sql.or_else(|| {
         let (target, rest) = write.sql.strip_prefix("INSERT ")?.split_once(") ")?;
         let (source, conflict) = rest.split_at(rest.find(" ON CONFLICT").unwrap_or(rest.len()));
-        let text = || format!("INSERT {target}) SELECT {}{conflict}", for_each(source));
+        let text = || {
+            format!(
+                "INSERT {target}) SELECT {}{conflict}",
+                lateral_per_member(source)
+            )
+        };
         (!conflict.contains('$')).then(|| cached(write.sql, text))
     })
 }
 
-fn for_each(query: &str) -> String {
+fn lateral_per_member(query: &str) -> String {
     let mut indexed = String::new();
     replace_placeholders(&mut indexed, query, |sql, number| {
         let _ = write!(sql, "(${number})[member]");

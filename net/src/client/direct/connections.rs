@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_growing_transfer_finds_spares_up_to_their_limit() {
+    async fn spare_connections_are_opened_for_a_growing_transfer_up_to_the_limit() {
         let (pool, _listener) = pool().await;
         (0..3).for_each(|_| pool.keep_ready());
         let mut running = Vec::new();

@@ -81,9 +81,9 @@ impl RequestBody {
         )
     }
 
-    /// Lets a trusted sender pause for up to `longest`, and send at any rate.
-    pub const fn allow_pauses(&mut self, longest: Duration) {
-        self.meter.normal_minimum.idle_timeout = longest;
+    /// Lets a trusted sender pause for up to `max_pause`, and send at any rate.
+    pub const fn allow_pauses(&mut self, max_pause: Duration) {
+        self.meter.normal_minimum.idle_timeout = max_pause;
         self.meter.normal_minimum.bytes_per_sec = 0;
     }
 }

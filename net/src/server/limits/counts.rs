@@ -173,7 +173,7 @@ impl Connections {
         activity: &Arc<Activity>,
     ) -> Option<ConnectionSlot> {
         let mut table = self.table.lock();
-        if !table.free_slot(client, self.max) {
+        if !table.ensure_free_slot(client, self.max) {
             return None;
         }
         let id = table.next_id;
@@ -197,11 +197,11 @@ impl Connections {
 }
 
 impl Table {
-    fn free_slot(&mut self, newcomer: Option<ClientKey>, max: usize) -> bool {
+    fn ensure_free_slot(&mut self, new_client: Option<ClientKey>, max: usize) -> bool {
         let share_is_full =
-            newcomer.is_some_and(|client| self.counts.count_for(client) >= client_share(max));
+            new_client.is_some_and(|client| self.counts.count_for(client) >= client_share(max));
         let victim = if share_is_full {
-            self.eviction_candidate(|open| open.client == newcomer)
+            self.eviction_candidate(|open| open.client == new_client)
         } else if self.counts.total >= max {
             self.eviction_candidate(|_| true)
         } else {
@@ -217,10 +217,10 @@ impl Table {
     }
 
     /// Returns the longest idle connection of the client with the most connections.
-    fn eviction_candidate(&self, wanted: impl Fn(&OpenConnection) -> bool) -> Option<u64> {
+    fn eviction_candidate(&self, is_eligible: impl Fn(&OpenConnection) -> bool) -> Option<u64> {
         self.open
             .iter()
-            .filter(|(_, open)| wanted(open))
+            .filter(|(_, open)| is_eligible(open))
             .filter_map(|(id, open)| {
                 let idle = open.activity.idle_for()?;
                 let client_connections = open
@@ -278,12 +278,12 @@ mod tests {
         activity
     }
 
-    fn is_taken(place: &ConnectionSlot) -> bool {
-        place.evicted.is_cancelled()
+    fn is_evicted(slot: &ConnectionSlot) -> bool {
+        slot.evicted.is_cancelled()
     }
 
     #[test]
-    fn a_client_is_an_address_or_the_network_of_a_household() {
+    fn client_key_is_an_ipv4_address_or_an_ipv6_64_network() {
         assert_eq!(client("192.0.2.1"), client("::ffff:192.0.2.1"));
         assert_ne!(client("192.0.2.1"), client("192.0.2.2"));
         assert_eq!(client("2001:db8:0:1::1"), client("2001:db8:0:1:ffff::9"));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_gets_half_of_the_requests_and_all_get_all() {
+    fn one_client_gets_at_most_half_of_the_request_slots() {
         let requests = Requests::new(4);
         let (a, b, c) = (client("1.1.1.1"), client("2.2.2.2"), client("3.3.3.3"));
         let first = requests.acquire(Some(a)).unwrap();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_back_leaves_no_trace() {
+    fn released_slots_leave_no_counts() {
         let requests = Requests::new(2);
         drop(requests.acquire(Some(client("1.1.1.1"))).unwrap());
         drop(requests.acquire(None).unwrap());
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_connection_of_the_largest_crowd_gives_way() {
+    fn longest_idle_connection_of_the_client_with_most_connections_is_evicted() {
         let connections = Connections::new(4);
         let (a, b, c) = (client("1.1.1.1"), client("2.2.2.2"), client("3.3.3.3"));
         let lone = connections.acquire(Some(b), &idle()).unwrap();
@@ -325,21 +325,21 @@ mod tests {
         let young = connections.acquire(Some(a), &idle()).unwrap();
         let _c = connections.acquire(Some(c), &idle()).unwrap();
         let _newcomer = connections.acquire(Some(c), &idle()).unwrap();
-        assert!(is_taken(&old), "the longest idle of two");
-        assert!(!is_taken(&young) && !is_taken(&lone));
+        assert!(is_evicted(&old), "the longest idle of two");
+        assert!(!is_evicted(&young) && !is_evicted(&lone));
         drop(old);
         assert_eq!(connections.table.lock().counts.total, 4, "given back once");
     }
 
     #[test]
-    fn a_client_beyond_its_share_displaces_itself_alone() {
+    fn a_client_at_its_limit_evicts_only_its_own_connections() {
         let connections = Connections::new(4);
         let (a, b) = (client("1.1.1.1"), client("2.2.2.2"));
         let first = connections.acquire(Some(a), &idle()).unwrap();
         let _second = connections.acquire(Some(a), &busy()).unwrap();
         let lone = connections.acquire(Some(b), &idle()).unwrap();
         let _third = connections.acquire(Some(a), &busy()).unwrap();
-        assert!(is_taken(&first) && !is_taken(&lone));
+        assert!(is_evicted(&first) && !is_evicted(&lone));
         assert!(
             connections.acquire(Some(a), &idle()).is_none(),
             "both of its places have requests"
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn where_all_have_requests_a_newcomer_is_refused() {
+    fn a_new_connection_is_refused_if_none_is_idle() {
         let connections = Connections::new(2);
         let _one = connections
             .acquire(Some(client("1.1.1.1")), &busy())

@@ -101,26 +101,26 @@ impl RateMeter {
 mod tests {
     use super::*;
 
-    const SLOWEST: MinimumRate = MinimumRate {
+    const MINIMUM_RATE: MinimumRate = MinimumRate {
         idle_timeout: Duration::from_secs(60),
         window: Duration::from_secs(60),
         bytes_per_sec: 1024,
     };
 
     /// A `RateMeter` with a manual clock.
-    struct Told {
+    struct TestMeter {
         meter: RateMeter,
         now: Instant,
     }
 
-    impl Told {
+    impl TestMeter {
         fn new() -> Self {
-            let mut told = Self {
+            let mut fixture = Self {
                 meter: RateMeter::default(),
                 now: Instant::now(),
             };
-            told.meter.begin_wait(told.now);
-            told
+            fixture.meter.begin_wait(fixture.now);
+            fixture
         }
 
         fn after(&mut self, ms: u64) -> &mut Self {
@@ -138,43 +138,43 @@ mod tests {
         }
 
         fn too_slow(&mut self) -> bool {
-            self.meter.check_rate(self.now, SLOWEST) == Some(RateCheck::TooSlow)
+            self.meter.check_rate(self.now, MINIMUM_RATE) == Some(RateCheck::TooSlow)
         }
     }
 
     #[test]
-    fn who_moves_nothing_is_too_slow_after_the_idle_time() {
-        let mut told = Told::new();
-        assert!(!told.after(59_999).too_slow());
-        assert!(told.after(1).too_slow());
+    fn a_stalled_client_is_too_slow_after_the_idle_timeout() {
+        let mut fixture = TestMeter::new();
+        assert!(!fixture.after(59_999).too_slow());
+        assert!(fixture.after(1).too_slow());
     }
 
     #[test]
-    fn one_byte_below_the_rate_is_too_slow_and_the_rate_is_not() {
+    fn the_minimum_rate_passes_and_one_byte_less_fails() {
         for (bytes, expected) in [(61_439, true), (61_440, false)] {
-            let mut told = Told::new();
-            told.after(30_000).record_progress(bytes).begin_wait();
-            assert_eq!(told.after(30_000).too_slow(), expected, "{bytes}");
+            let mut fixture = TestMeter::new();
+            fixture.after(30_000).record_progress(bytes).begin_wait();
+            assert_eq!(fixture.after(30_000).too_slow(), expected, "{bytes}");
         }
     }
 
     #[test]
-    fn time_in_which_we_do_not_wait_counts_for_nobody() {
-        let mut told = Told::new();
-        told.after(50_000).record_progress(1).after(3_600_000);
-        assert_eq!(told.meter.check_rate(told.now, SLOWEST), None);
-        told.begin_wait();
-        assert!(!told.after(9_999).too_slow());
-        assert!(told.after(1).too_slow(), "60 s of waiting, for 1 byte");
+    fn only_time_spent_waiting_is_counted() {
+        let mut fixture = TestMeter::new();
+        fixture.after(50_000).record_progress(1).after(3_600_000);
+        assert_eq!(fixture.meter.check_rate(fixture.now, MINIMUM_RATE), None);
+        fixture.begin_wait();
+        assert!(!fixture.after(9_999).too_slow());
+        assert!(fixture.after(1).too_slow(), "60 s of waiting, for 1 byte");
     }
 
     #[test]
-    fn a_good_window_does_not_pay_for_the_next() {
-        let mut told = Told::new();
-        told.after(30_000).record_progress(1 << 30).begin_wait();
-        assert!(!told.after(30_000).too_slow());
-        told.record_progress(1).begin_wait();
-        assert!(!told.after(59_999).too_slow());
-        assert!(told.after(1).too_slow());
+    fn surplus_bytes_do_not_carry_over_to_the_next_window() {
+        let mut fixture = TestMeter::new();
+        fixture.after(30_000).record_progress(1 << 30).begin_wait();
+        assert!(!fixture.after(30_000).too_slow());
+        fixture.record_progress(1).begin_wait();
+        assert!(!fixture.after(59_999).too_slow());
+        assert!(fixture.after(1).too_slow());
     }
 }

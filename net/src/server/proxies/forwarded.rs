@@ -32,12 +32,12 @@ pub(super) fn elements(headers: &HeaderMap) -> Vec<Hop> {
     let mut hops = Vec::new();
     for value in headers.get_all(FORWARDED) {
         let text = value.to_str().unwrap_or_default();
-        hops.extend(split_unquoted(text, ',').map(element));
+        hops.extend(split_unquoted(text, ',').map(parse_element));
     }
     hops
 }
 
-fn element(text: &str) -> Hop {
+fn parse_element(text: &str) -> Hop {
     let mut hop = Hop {
         address: None,
         scheme: None,
@@ -49,7 +49,7 @@ fn element(text: &str) -> Hop {
         let value = value.strip_prefix('"').unwrap_or(value);
         let value = value.strip_suffix('"').unwrap_or(value);
         if name.eq_ignore_ascii_case("for") {
-            hop.address = node(value);
+            hop.address = parse_address(value);
         } else if name.eq_ignore_ascii_case("proto") {
             hop.scheme = scheme(value);
         }
@@ -67,7 +67,7 @@ fn addresses(headers: &HeaderMap, name: HeaderName) -> Vec<Hop> {
     for value in headers.get_all(name) {
         let text = value.to_str().unwrap_or_default();
         hops.extend(text.split(',').map(|one| Hop {
-            address: node(one.trim()),
+            address: parse_address(one.trim()),
             scheme: None,
         }));
     }
@@ -82,7 +82,7 @@ pub(super) fn x_forwarded_proto(headers: &HeaderMap) -> Option<Scheme> {
 
 /// Parses an address in one of these forms: `192.0.2.1`, `192.0.2.1:80`, `2001:db8::1`,
 /// `[2001:db8::1]`, `[2001:db8::1]:80`.
-fn node(text: &str) -> Option<SocketAddr> {
+fn parse_address(text: &str) -> Option<SocketAddr> {
     if let Ok(address) = text.parse() {
         return Some(address);
     }

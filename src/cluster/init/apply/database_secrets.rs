@@ -42,11 +42,11 @@ impl Run<'_> {
         // now.
         self.targets.retain(|it| plan.has_machine(&it.machine.name));
         loop {
-            let has_edits = self
+            let has_unmerged_files = self
                 .targets
                 .iter()
                 .any(|it| !it.check.unmerged_files.is_empty());
-            if has_edits || !self.skipped_machines().is_empty() {
+            if has_unmerged_files || !self.skipped_machines().is_empty() {
                 say!(
                     "\nwarning: the database's secrets are not replaced yet. That needs all machines, without unmerged files."
                 );

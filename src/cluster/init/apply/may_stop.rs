@@ -99,7 +99,7 @@ impl Run<'_> {
         for member in members() {
             match member.host.admin::<StatusView>(&["status"]) {
                 Ok(status) => {
-                    return obstacle_in(&status, name)
+                    return obstacle_from_status(&status, name)
                         .map_or(StopDecision::MayStop, StopDecision::MustWait);
                 }
                 Err(error) => cause = format!("{} has no status: {error}", member.machine.name),
@@ -164,7 +164,7 @@ impl Run<'_> {
     /// if none responds, unless --force is given. `removed` names the machine or drive for that
     /// error.
     fn lists<T: DeserializeOwned>(&self, kind: &str, removed: &str) -> anyhow::Result<Vec<T>> {
-        let lists = self.responses(kind);
+        let lists = self.list_responses(kind);
         ensure!(
             self.args.force || !lists.is_empty(),
             "the plan no longer has {removed}, and no machine can say whether it is in use: start the cluster first. \
@@ -173,13 +173,13 @@ impl Run<'_> {
         Ok(lists)
     }
 
-    fn responses<T: DeserializeOwned>(&self, kind: &str) -> Vec<T> {
+    fn list_responses<T: DeserializeOwned>(&self, kind: &str) -> Vec<T> {
         let members = self.targets.iter().filter(|it| it.is_running());
         Vec::from_iter(members.filter_map(|it| it.host.admin(&[kind, "list"]).ok()))
     }
 
     pub(super) fn online_nodes(&self) -> Vec<String> {
-        let lists = self.responses::<NodesView>("node").into_iter();
+        let lists = self.list_responses::<NodesView>("node").into_iter();
         let nodes = lists.flat_map(|it| it.nodes).filter(|it| it.online);
         nodes.map(|it| it.name).collect()
     }
@@ -188,7 +188,7 @@ impl Run<'_> {
 /// Returns why the node `name` may not stop, judged by the cluster's status. This is the fallback
 /// for when `node may-stop` gives no answer, because the cluster does not know the node yet. It is
 /// stricter: all other drives must be readable, and no readable data may lack redundancy.
-fn obstacle_in(status: &StatusView, name: &str) -> Option<String> {
+fn obstacle_from_status(status: &StatusView, name: &str) -> Option<String> {
     if !status.nodes.iter().any(|it| it.name == name && it.online) {
         return None;
     }

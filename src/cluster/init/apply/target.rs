@@ -61,23 +61,23 @@ impl<'a> Target<'a> {
             false => error,
         })?;
         let installation = host.installation(name, &machine.drives)?;
-        if let Some((cluster, known_as)) = &installation.identity {
+        if let Some((cluster, installed_name)) = &installation.identity {
             ensure!(
                 *cluster == plan.id.to_string(),
                 "{name} belongs to another cluster than {}: name the right folder with --out",
                 args.out.display()
             );
             ensure!(
-                known_as == name,
-                "the machine with the address of {name} is installed as {known_as}"
+                installed_name == name,
+                "the machine with the address of {name} is installed as {installed_name}"
             );
         }
         // Treat a damaged copy of the plan as missing. The installation replaces it.
         let copy = installation.copy().ok().flatten();
-        let earlier = copy.as_ref().and_then(|it| it.plan().ok());
-        let installed = copy.map(|it| it.history).unwrap_or_default();
+        let earlier_plan = copy.as_ref().and_then(|it| it.plan().ok());
+        let installed_history = copy.map(|it| it.history).unwrap_or_default();
         ensure!(
-            args.overwrite || history.starts_with(&installed),
+            args.overwrite || history.starts_with(&installed_history),
             "{name} has changes that {} lacks, from another copy of that folder. Use that copy, or move this one away \
              and run `holdfast cluster recover {name}`. To undo those changes instead, add --overwrite",
             args.out.display()
@@ -85,8 +85,8 @@ impl<'a> Target<'a> {
         let mut target = Self {
             package: package_for(name, &installation, &args.packages)?,
             check: InstallCheck::default(),
-            revision: installed.len(),
-            earlier_machines: earlier.map(|it| it.machines).unwrap_or_default(),
+            revision: installed_history.len(),
+            earlier_machines: earlier_plan.map(|it| it.machines).unwrap_or_default(),
             machine,
             host,
             installation,
@@ -202,11 +202,11 @@ fn package_for(
     installation: &Installation,
     packages: &Path,
 ) -> anyhow::Result<Option<PathBuf>> {
-    let numbers =
+    let parse_version =
         |version: &str| Vec::from_iter(version.split('.').map(|it| it.parse::<u64>().ok()));
     let state = match &installation.version {
         None => "does not have Holdfast".to_owned(),
-        Some(version) => match numbers(version).cmp(&numbers(VERSION)) {
+        Some(version) => match parse_version(version).cmp(&parse_version(VERSION)) {
             Ordering::Equal => return Ok(None),
             Ordering::Less if installation.is_running && !at_least(version, OLDEST_PEER) => bail!(
                 "{name} runs release {version}, and only {OLDEST_PEER} and newer upgrade one machine at a time. Run `sudo \

@@ -149,12 +149,12 @@ impl Replacement {
             }
         };
         if self.stage != Stage::Distrust {
-            let both = format!(
+            let both_authorities = format!(
                 "{}\n{}",
                 self.old_authority.trim_end(),
                 self.file(AUTHORITY)?
             );
-            files.insert(AUTHORITY.to_owned(), both);
+            files.insert(AUTHORITY.to_owned(), both_authorities);
         }
         for (name, text) in &files {
             write_if_changed(&out.join(DATABASE).join(name), text, PRIVATE)?;

@@ -101,7 +101,7 @@ impl OwnAuthority {
         hosts: &[String],
         set_ms: Option<u64>,
     ) -> anyhow::Result<String> {
-        let fits = |pem: &String| {
+        let is_reusable = |pem: &String| {
             let pair = TlsPair::parse(pem, "").ok();
             pem.ends_with(&self.issuer)
                 && pair.is_some_and(|it| {
@@ -110,7 +110,7 @@ impl OwnAuthority {
                         && hosts.iter().all(|host| it.covers(host))
                 })
         };
-        if let Some(pem) = read(file)?.filter(fits) {
+        if let Some(pem) = read(file)?.filter(is_reusable) {
             return Ok(pem);
         }
         let issuer = Authority::open(&self.issuer).context(ISSUER)?;

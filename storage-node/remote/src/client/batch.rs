@@ -11,11 +11,11 @@ use bytes::{Buf, Bytes};
 use holdfast_types::memory::scaled;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-const FULL_BYTES: usize = 512 << 10;
+const MAX_BATCH_BYTES: usize = 512 << 10;
 
 /// Limits how many batches of this process may hold more than one block, to at most 32 MiB in
 /// total.
-static LONG_BATCHES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(64)));
+static MULTI_BLOCK_BATCHES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(64)));
 
 #[derive(Default)]
 pub(super) struct Batch {
@@ -33,11 +33,11 @@ impl Batch {
 
     /// Reserves memory for another block. Returns `false` if the batch has to be sent now.
     pub(super) fn try_grow(&mut self) -> bool {
-        if self.remaining() >= FULL_BYTES {
+        if self.remaining() >= MAX_BATCH_BYTES {
             return false;
         }
         if self.permit.is_none() {
-            self.permit = LONG_BATCHES.try_acquire().ok();
+            self.permit = MULTI_BLOCK_BATCHES.try_acquire().ok();
         }
         self.permit.is_some()
     }

@@ -130,8 +130,8 @@ impl DriveStates {
         }
         let mut lists = self.by_region.lock();
         let list = lists.entry(region.clone()).or_insert_with(|| {
-            let own = self.drives.iter().filter(|it| it.region == *region);
-            Arc::new(own.cloned().collect())
+            let in_region = self.drives.iter().filter(|it| it.region == *region);
+            Arc::new(in_region.cloned().collect())
         });
         Arc::clone(list)
     }
@@ -162,8 +162,9 @@ pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView
 /// which one it belongs to.
 pub(super) fn awaited_cluster(view: &NodeView, members: &Members) -> Option<ClusterId> {
     let mut unopened = view.unopened.iter().filter(|_| view.cluster.is_none());
-    let own = unopened.find(|disk| members.drives.iter().any(|it| it.id == disk.drive))?;
-    Some(own.cluster)
+    let recorded_disk =
+        unopened.find(|disk| members.drives.iter().any(|it| it.id == disk.drive))?;
+    Some(recorded_disk.cluster)
 }
 
 /// Returns a suffix for a missing drive's reason, if its folder can't be read or holds another

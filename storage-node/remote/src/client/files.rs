@@ -74,10 +74,10 @@ impl NodeJournal {
         &self,
         drive: DriveId,
         method: Method,
-        rest: String,
+        path_suffix: String,
         body: Bytes,
     ) -> io::Result<Bytes> {
-        let path = format!("/v{PROTOCOL}/drives/{drive}/journal{rest}");
+        let path = format!("/v{PROTOCOL}/drives/{drive}/journal{path_suffix}");
         send(&self.0, drive, method, &path, body).await
     }
 }

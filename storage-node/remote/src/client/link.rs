@@ -117,8 +117,8 @@ impl NodeClock {
 
     /// Returns what the node's clock shows at the given time after this reading, as the header
     /// value `SESSION/MS`.
-    fn after(self, passed: Duration) -> HeaderValue {
-        let ms = self.running_ms.saturating_add(passed.as_millis() as u64);
+    fn after(self, elapsed: Duration) -> HeaderValue {
+        let ms = self.running_ms.saturating_add(elapsed.as_millis() as u64);
         let text = HeaderValue::from_str(&format!("{}/{ms}", self.session));
         text.expect("two numbers can stand in a header")
     }
@@ -147,7 +147,8 @@ impl Link {
         }
         let address = &self.member.address;
         let wire = self.peers.wire(&address.host, &self.member.name);
-        let wire = wire.map_err(|error| self.unreached(format!("is unreachable: {error}")))?;
+        let wire =
+            wire.map_err(|error| self.unreachable_error(format!("is unreachable: {error}")))?;
         let connector = Connector {
             wire,
             authority: address.authority.clone(),
@@ -224,8 +225,8 @@ impl Link {
         &self,
         headers: &mut HeaderMap,
     ) -> Result<(), NodeUnreachable> {
-        let known = self.poll_state.lock().clock;
-        let clock = match known {
+        let last_reading = self.poll_state.lock().clock;
+        let clock = match last_reading {
             Some(clock) => clock,
             None => {
                 let started = Instant::now();
@@ -287,21 +288,21 @@ impl Link {
     }
 
     pub(super) async fn request_status(&self) -> Result<NodeView, NodeUnreachable> {
-        let started = timeout(
+        let response = timeout(
             POLL_TIMEOUT,
             self.read_json(&format!("node?{ASSESSMENT_QUERY}")),
         )
         .await;
-        let view: NodeView = started.map_err(|_| self.timed_out(POLL_TIMEOUT))??;
+        let view: NodeView = response.map_err(|_| self.timed_out(POLL_TIMEOUT))??;
         if !at_least(&view.version, OLDEST_PEER) {
-            Err(self.unreached(format!(
+            Err(self.unreachable_error(format!(
                 "runs release {}, which is older than {OLDEST_PEER}: restart it with release {CURRENT_RELEASE}",
                 view.version
             )))
         } else if view.node == self.member.name {
             Ok(view)
         } else {
-            Err(self.unreached(format!(
+            Err(self.unreachable_error(format!(
                 "identifies itself as a different node, {}",
                 view.node
             )))
@@ -328,8 +329,8 @@ impl Link {
     ) -> Result<T, NodeUnreachable> {
         let message = serde_json::to_vec(message).expect("messages are maps with text keys");
         let path = format!("/v{PROTOCOL}/{endpoint}");
-        let sent = OutgoingBody::Buffered(message.into());
-        let response = self.send(Method::POST, &path, |_| {}, sent).await;
+        let body = OutgoingBody::Buffered(message.into());
+        let response = self.send(Method::POST, &path, |_| {}, body).await;
         self.json(response).await
     }
 
@@ -370,15 +371,15 @@ impl Link {
         let response = response.map_err(|error| match error {
             RequestError::NodeUnreachable(error) => error,
             RequestError::Failed(Failure::Invalid { message }) => {
-                self.unreached(format!("says: {message}"))
+                self.unreachable_error(format!("says: {message}"))
             }
             RequestError::Failed(failure) => {
-                self.unreached(format!("refused the request: {failure:?}"))
+                self.unreachable_error(format!("refused the request: {failure:?}"))
             }
         })?;
         let body = self.read_body(response.into_body()).await?;
         let read = serde_json::from_slice(&body);
-        read.map_err(|error| self.unreached(format!("sent an invalid response: {error}")))
+        read.map_err(|error| self.unreachable_error(format!("sent an invalid response: {error}")))
     }
 
     /// Sends a request with the standard timeout.
@@ -389,12 +390,12 @@ impl Link {
         headers: impl FnOnce(&mut HeaderMap),
         body: OutgoingBody,
     ) -> Result<Response<Incoming>, RequestError> {
-        let started = timeout(
+        let response = timeout(
             DEADLINE,
             self.send_without_timeout(method, path, headers, body),
         );
-        let late = |_| RequestError::NodeUnreachable(self.timed_out(DEADLINE));
-        started.await.map_err(late)?
+        let timeout_error = |_| RequestError::NodeUnreachable(self.timed_out(DEADLINE));
+        response.await.map_err(timeout_error)?
     }
 
     /// Sends a request without a timeout. The caller decides how long to wait.
@@ -486,9 +487,9 @@ impl Link {
         let mut failed_polls = self.failed_polls.subscribe();
         let before = *failed_polls.borrow();
         let response = tokio::select! {
-            response = request => response.map_err(|error| self.unreached(describe_cause(&error))),
+            response = request => response.map_err(|error| self.unreachable_error(describe_cause(&error))),
             _ = failed_polls.wait_for(|now| now.is_offline_since(before)) => {
-                Err(self.unreached("has stopped responding"))
+                Err(self.unreachable_error("has stopped responding"))
             }
         };
         response.map_err(RequestError::NodeUnreachable)
@@ -496,16 +497,16 @@ impl Link {
 
     async fn read_body(&self, body: Incoming) -> Result<Bytes, NodeUnreachable> {
         let body = Limited::new(body, MAX_JSON_BYTES).collect().await;
-        let body =
-            body.map_err(|error| self.unreached(format!("closed the connection: {error}")))?;
+        let body = body
+            .map_err(|error| self.unreachable_error(format!("closed the connection: {error}")))?;
         Ok(body.to_bytes())
     }
 
     fn timed_out(&self, after: Duration) -> NodeUnreachable {
-        self.unreached(format!("did not respond within {} s", after.as_secs()))
+        self.unreachable_error(format!("did not respond within {} s", after.as_secs()))
     }
 
-    fn unreached(&self, reason: impl ToString) -> NodeUnreachable {
+    fn unreachable_error(&self, reason: impl ToString) -> NodeUnreachable {
         NodeUnreachable {
             node: self.member.name.clone(),
             address: self.member.address.to_string(),

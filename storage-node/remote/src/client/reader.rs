@@ -73,13 +73,13 @@ async fn read_stored(
     header: &FragmentHeader,
     numbers: Range<u64>,
 ) -> io::Result<Option<Blocks>> {
-    let mut table = vec![[0; CHECKSUM_LEN]; (numbers.end - numbers.start) as usize];
-    body.read_exact(table.as_flattened_mut()).await?;
-    let stored = BlockChecksum::new(&header.id);
-    let mut blocks = Vec::with_capacity(table.len());
-    for (number, expected) in numbers.zip(table) {
+    let mut checksums = vec![[0; CHECKSUM_LEN]; (numbers.end - numbers.start) as usize];
+    body.read_exact(checksums.as_flattened_mut()).await?;
+    let block_checksum = BlockChecksum::new(&header.id);
+    let mut blocks = Vec::with_capacity(checksums.len());
+    for (number, expected) in numbers.zip(checksums) {
         let block = read_block(&mut body, header.block_len(number)).await?;
-        if !stored.holds(number, &block, u64::from_le_bytes(expected)) {
+        if !block_checksum.holds(number, &block, u64::from_le_bytes(expected)) {
             return Ok(None);
         }
         blocks.push(Some(block));

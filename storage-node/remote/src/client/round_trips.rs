@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slow_answer_or_node_does_not_move_a_region() {
+    fn outliers_do_not_change_the_round_trip_of_a_region() {
         let ms = Duration::from_millis;
         let mut node = RoundTrips::default();
         for took in [240, 80, 900] {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn minutes_of_own_load_do_not_make_a_node_far() {
+    fn slow_polls_under_load_do_not_raise_the_round_trip_for_minutes() {
         let ms = Duration::from_millis;
         let mut node = RoundTrips::default();
         node.record(ms(1), 0);

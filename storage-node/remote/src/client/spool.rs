@@ -230,14 +230,14 @@ impl SpoolNode {
     }
 
     async fn upload(&self, blob: BlobId, claim: u64, blocks: Vec<(Extent, Bytes)>) -> Option<()> {
-        let list = Lookup {
+        let lookup = Lookup {
             claim,
             blocks: blocks.iter().map(|it| it.0).collect(),
             wait: Wait::No,
         };
-        let (list, mut batch) = (serde_json::to_vec(&list).ok()?, Batch::default());
+        let (lookup, mut batch) = (serde_json::to_vec(&lookup).ok()?, Batch::default());
         batch.push(
-            [&(list.len() as u32).to_le_bytes()[..], &list]
+            [&(lookup.len() as u32).to_le_bytes()[..], &lookup]
                 .concat()
                 .into(),
         );
@@ -284,8 +284,7 @@ impl SpoolNode {
             let Some(renewal) = self.next_renewal() else {
                 return;
             };
-            let _claims_pass_to_others =
-                timeout(MAX_SILENCE, self.link.post_json::<()>("spool", &renewal)).await;
+            let _ignored = timeout(MAX_SILENCE, self.link.post_json::<()>("spool", &renewal)).await;
         }
     }
 

@@ -136,9 +136,9 @@ impl RemoteWriter {
     ) -> Self {
         let (batches, receiver) = mpsc::channel(QUEUED_BATCHES);
         let body = OutgoingBody::streamed(receiver, write_len(&header));
-        let described = header.clone();
+        let task_header = header.clone();
         let response =
-            tokio::spawn(async move { put(&link, drive, &described, extra_headers, body).await });
+            tokio::spawn(async move { put(&link, drive, &task_header, extra_headers, body).await });
         Self {
             drive,
             header,

@@ -81,8 +81,8 @@ impl Fences {
 
     /// Returns the session id and the milliseconds since the node started.
     pub(super) fn clock(&self) -> (u64, u64) {
-        let ran = self.began.elapsed().as_millis();
-        (self.session, ran.try_into().unwrap_or(u64::MAX))
+        let uptime_ms = self.began.elapsed().as_millis();
+        (self.session, uptime_ms.try_into().unwrap_or(u64::MAX))
     }
 
     /// Returns the highest generation known for any drive. Never waits for a disk.

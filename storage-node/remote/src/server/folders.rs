@@ -47,8 +47,8 @@ pub(super) fn cluster_of(drives: &[DriveFolder]) -> Option<ClusterId> {
     for drive in drives {
         *counts.entry(drive.identity.cluster).or_default() += 1;
     }
-    let most = counts.values().max();
-    let mut largest = counts.iter().filter(|(_, count)| Some(*count) == most);
+    let max_count = counts.values().max();
+    let mut largest = counts.iter().filter(|(_, count)| Some(*count) == max_count);
     let (cluster, _) = largest.next()?;
     largest.next().is_none().then_some(*cluster)
 }

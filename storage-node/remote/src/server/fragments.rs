@@ -120,7 +120,7 @@ async fn read(
     count: u64,
 ) -> Result<Response<ResponseBody>, Failure> {
     let blocks = store.read(drive, header, first, count).await?.blocks;
-    Ok(with_blocks(first, blocks))
+    Ok(blocks_response(first, blocks))
 }
 
 /// Responds with stored checksums and unverified blocks, spliced straight from the page cache.
@@ -148,12 +148,17 @@ async fn splice(
     let Some((splicer, (pipes, writers))) = prepare() else {
         return Ok(None);
     };
-    let Some(table) = store.splice(drive, header, first, count, writers).await? else {
+    let Some(checksums) = store.splice(drive, header, first, count, writers).await? else {
         return Ok(None);
     };
-    let table: Bytes = table.into_iter().flat_map(u64::to_le_bytes).collect();
+    let checksums: Bytes = checksums.into_iter().flat_map(u64::to_le_bytes).collect();
     let blocks = pipes.into_iter().map(|pipe| splicer.placeholder(pipe));
-    let mut response = Response::new([table].into_iter().chain(blocks).collect::<ResponseBody>());
+    let mut response = Response::new(
+        [checksums]
+            .into_iter()
+            .chain(blocks)
+            .collect::<ResponseBody>(),
+    );
     response.headers_mut().insert(STORED, 1.into());
     Ok(Some(response))
 }
@@ -191,18 +196,18 @@ pub(super) async fn read_many(
             "a request reads at most 1000 fragments, of 16 MiB in all",
         ));
     }
-    Ok(with_blocks(0, store.read_many(drive, &headers).await?))
+    Ok(blocks_response(0, store.read_many(drive, &headers).await?))
 }
 
-fn with_blocks(first: u64, blocks: Vec<Option<Bytes>>) -> Response<ResponseBody> {
+fn blocks_response(first: u64, blocks: Vec<Option<Bytes>>) -> Response<ResponseBody> {
     let bad: Vec<String> = (0..)
         .zip(&blocks)
         .filter(|(_, block)| block.is_none())
         .map(|(at, _): (u64, _)| at.to_string())
         .collect();
     let numbered = (first..).zip(blocks);
-    let whole = numbered.filter_map(|(number, block)| Some((number, block?)));
-    let pieces = whole.flat_map(|(number, block)| [checksum(number, &block), block]);
+    let intact = numbered.filter_map(|(number, block)| Some((number, block?)));
+    let pieces = intact.flat_map(|(number, block)| [checksum(number, &block), block]);
     let mut response = Response::new(pieces.collect::<ResponseBody>());
     if !bad.is_empty() {
         let bad = HeaderValue::from_str(&bad.join(","));

@@ -52,15 +52,17 @@ impl Marks {
         let sent_epoch = sent_epoch.to_str().map_err(Failure::invalid)?;
         let sent_epoch: Epoch = sent_epoch.parse().map_err(Failure::invalid)?;
         self.load(store).await;
-        let own = *self.epoch.lock();
-        match own {
-            Some(own) if !sent_epoch.may_use(own) && !mutant::active(Mutant::AdmitAnyEpoch) => {
+        let node_epoch = *self.epoch.lock();
+        match node_epoch {
+            Some(node_epoch)
+                if !sent_epoch.may_use(node_epoch) && !mutant::active(Mutant::AdmitAnyEpoch) =>
+            {
                 // Report this as a drive state, so that the sender does not conclude that fragments
                 // are lost.
                 Err(Failure::Unavailable {
                     state: DriveState::NotResponding,
                     reason: format!(
-                        "the node is in epoch {own} and refuses this process, whose database is in \
+                        "the node is in epoch {node_epoch} and refuses this process, whose database is in \
                          epoch {sent_epoch}"
                     ),
                 })

@@ -123,12 +123,12 @@ impl Node {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
-        node.open_new().await?;
+        node.open_new_drives().await?;
         node.refresh().await;
-        let watching = Arc::clone(&node);
+        let monitored_node = Arc::clone(&node);
         node.tasks.spawn(async move {
-            let stop = watching.stop.clone();
-            stop.run_until_cancelled_owned(watching.watch()).await;
+            let stop = monitored_node.stop.clone();
+            stop.run_until_cancelled_owned(monitored_node.watch()).await;
         });
         Ok(node)
     }
@@ -214,31 +214,34 @@ impl Node {
         let has_drives = self.unopened.lock().iter().any(|it| it.cluster == cluster);
         if has_drives && self.opened().is_none() {
             self.open_store(cluster).await?;
-            self.open_new().await?;
+            self.open_new_drives().await?;
         }
         let folders: Vec<PathBuf> = folders.into_iter().map(PathBuf::from).collect();
         for folder in &folders {
             if !self.config.folders.contains(folder) {
                 return Err(NodeError::NotNewFolder(folder.display().to_string()));
             }
-            if let Some(OpenStore { cluster: ours, .. }) = self.opened()
-                && ours != cluster
+            if let Some(OpenStore {
+                cluster: node_cluster,
+                ..
+            }) = self.opened()
+                && node_cluster != cluster
             {
                 return Err(NodeError::OtherCluster {
                     folder: folder.clone(),
-                    found: ours,
+                    found: node_cluster,
                     cluster,
                 });
             }
-            let before = self.drive_in(folder);
-            if !is_in_place(before.as_ref()).await? {
+            let previous_drive = self.drive_in(folder);
+            if !is_in_place(previous_drive.as_ref()).await? {
                 let mut others = self.drives();
                 others.retain(|other| Path::new(&other.path) != folder);
                 let may_share_disk = self.config.may_share_disk;
                 let formatted =
                     folders::format_folder(folder, cluster, others, may_share_disk).await?;
-                if let (Some(before), Some(store)) = (before, self.store()) {
-                    store.remove(before.id).await;
+                if let (Some(previous_drive), Some(store)) = (previous_drive, self.store()) {
+                    store.remove(previous_drive.id).await;
                 }
                 self.add_drive(cluster, formatted).await?;
             }
@@ -299,7 +302,7 @@ impl Node {
 
     /// Opens the drives in configured folders that are not open yet: all of them at startup, and
     /// later those whose disks were mounted since. Drives of another cluster are left closed.
-    async fn open_new(&self) -> Result<(), NodeError> {
+    async fn open_new_drives(&self) -> Result<(), NodeError> {
         let (mut found, mut unreadable) = (Vec::new(), BTreeMap::new());
         let open: HashSet<PathBuf> = self.drives().into_iter().map(|it| it.path.into()).collect();
         for folder in &self.config.folders {
@@ -382,7 +385,7 @@ impl Node {
             tokio::time::sleep(CHECK_INTERVAL).await;
             {
                 let _guard = self.drive_set_lock.lock().await;
-                if let Err(error) = self.open_new().await {
+                if let Err(error) = self.open_new_drives().await {
                     self.warn_once(Path::new("a folder is left alone"), &error);
                 }
             }
@@ -423,7 +426,7 @@ impl Node {
             stop.run_until_cancelled_owned(async move {
                 loop {
                     // If no worker took the findings, the next step finds them again.
-                    let _again = scrub.step(&*findings).await;
+                    let _ignored = scrub.step(&*findings).await;
                     tokio::time::sleep(scrub.pause()).await;
                 }
             })

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_recent_assessment_of_this_start_counts() {
+    async fn only_a_recent_assessment_of_the_current_session_is_used() {
         let readiness = Readiness::default();
         assert!(!readiness.is_probed() && !readiness.probe() && readiness.is_probed());
         readiness.record(assessment(1, &[]), 2);

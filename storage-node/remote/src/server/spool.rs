@@ -101,7 +101,7 @@ impl Spool {
             tokio::task::spawn_blocking(move || {
                 let _until_done = thread;
                 for file in files {
-                    let _left_for_the_next_start = std::fs::remove_file(file);
+                    let _ignored = std::fs::remove_file(file);
                 }
             });
         }
@@ -117,7 +117,7 @@ impl Spool {
         blob: BlobId,
         lookup: Lookup,
     ) -> Result<Response<ResponseBody>, Failure> {
-        check(&lookup.blocks)?;
+        validate_extents(&lookup.blocks)?;
         let deadline = Instant::now()
             + if lookup.wait == Wait::ForFirst {
                 MAX_LOOKUP_WAIT
@@ -126,12 +126,12 @@ impl Spool {
             };
         loop {
             let changed = self.changed.notified();
-            let until = self.index.lock().claimed_until(blob, lookup.blocks[0]);
-            match until
+            let claim_expiry = self.index.lock().claimed_until(blob, lookup.blocks[0]);
+            match claim_expiry
                 .map(|it| it.min(deadline))
                 .filter(|it| *it > Instant::now())
             {
-                Some(until) => drop(timeout_at(until, changed).await),
+                Some(claim_expiry) => drop(timeout_at(claim_expiry, changed).await),
                 None => break,
             }
         }
@@ -185,7 +185,7 @@ impl Spool {
             .await
             .map_err(Failure::invalid)?;
         let upload: Lookup = serde_json::from_slice(&list).map_err(Failure::invalid)?;
-        check(&upload.blocks)?;
+        validate_extents(&upload.blocks)?;
         let (mut stored, mut blocks) = (Vec::new(), Vec::new());
         for extent in upload.blocks {
             let mut checksum = Checksum::default();
@@ -232,7 +232,7 @@ impl Spool {
 }
 
 /// Checks that a request names non-overlapping blocks of one chunk, in order.
-fn check(blocks: &[Extent]) -> Result<(), Failure> {
+fn validate_extents(blocks: &[Extent]) -> Result<(), Failure> {
     let is_block = |it: &Extent| {
         (1..=Layout::MAX_BLOCK_LEN).contains(&it.len) && it.chunk() == blocks[0].chunk()
     };

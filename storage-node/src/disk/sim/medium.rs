@@ -27,7 +27,7 @@ pub(super) struct Medium {
     pub(super) operations: u64,
     pub(super) cut_at: Option<u64>,
     /// The power supply, if it is shared with other disks.
-    pub(super) fuse: Option<Arc<PowerSupply>>,
+    pub(super) power_supply: Option<Arc<PowerSupply>>,
     pub(super) faults: Vec<Fault>,
     pub(super) locked: HashSet<u64>,
     /// Transfer accounting, present only for a hard disk.
@@ -98,7 +98,7 @@ impl Medium {
             boot: 0,
             operations: 0,
             cut_at: None,
-            fuse: None,
+            power_supply: None,
             faults: Vec::new(),
             locked: HashSet::new(),
             arm: None,
@@ -112,7 +112,7 @@ impl Medium {
     pub(super) fn fork(&self) -> Self {
         Self {
             serial: next_serial(),
-            fuse: self.fuse.clone(),
+            power_supply: self.power_supply.clone(),
             faults: self.faults.clone(),
             locked: HashSet::new(),
             arm: self.arm.clone(),
@@ -149,13 +149,22 @@ impl Medium {
     }
 
     pub(super) fn is_powered(&self) -> bool {
-        self.powered && !self.fuse.as_ref().is_some_and(|fuse| fuse.has_failed())
+        self.powered
+            && !self
+                .power_supply
+                .as_ref()
+                .is_some_and(|power_supply| power_supply.has_failed())
     }
 
     /// Counts one operation. Returns `false` if the power fails during it.
     fn count(&mut self) -> bool {
-        let is_over = self.cut_at.is_some_and(|cut_at| self.operations >= cut_at);
-        if is_over || self.fuse.as_ref().is_some_and(|fuse| !fuse.take()) {
+        let is_cut_due = self.cut_at.is_some_and(|cut_at| self.operations >= cut_at);
+        if is_cut_due
+            || self
+                .power_supply
+                .as_ref()
+                .is_some_and(|power_supply| !power_supply.take())
+        {
             self.powered = false;
         } else {
             self.operations += 1;
@@ -417,13 +426,13 @@ impl Medium {
     }
 
     pub(super) fn power_cycle(&mut self, survival: Survival) {
-        let mut choice = SurvivalChooser::new(survival);
+        let mut chooser = SurvivalChooser::new(survival);
         let mut inodes: Vec<u64> = self.nodes.keys().copied().collect();
         inodes.sort_unstable();
         for inode in inodes {
             match self.nodes.get_mut(&inode) {
-                Some(Node::File(file)) => file.apply_power_cut(&mut choice),
-                Some(Node::Folder(folder)) => folder.apply_power_cut(&mut choice),
+                Some(Node::File(file)) => file.apply_power_cut(&mut chooser),
+                Some(Node::Folder(folder)) => folder.apply_power_cut(&mut chooser),
                 None => {}
             }
         }
@@ -434,22 +443,22 @@ impl Medium {
         self.powered = true;
         self.boot += 1;
         self.cut_at = None;
-        self.fuse = None;
+        self.power_supply = None;
         self.faults.clear();
         self.locked.clear();
     }
 }
 
 impl FileNode {
-    fn apply_power_cut(&mut self, choice: &mut SurvivalChooser) {
+    fn apply_power_cut(&mut self, chooser: &mut SurvivalChooser) {
         let mut bytes = std::mem::take(&mut self.durable);
-        if self.len_dirty && choice.survives() {
+        if self.len_dirty && chooser.survives() {
             bytes.resize(self.cached.len(), 0);
         }
         for page in std::mem::take(&mut self.dirty) {
             for start in (page * PAGE..(page + 1) * PAGE).step_by(SECTOR) {
                 let end = (start + SECTOR).min(bytes.len()).min(self.cached.len());
-                if start < end && choice.sector_survives(start % PAGE == 0) {
+                if start < end && chooser.sector_survives(start % PAGE == 0) {
                     bytes[start..end].copy_from_slice(&self.cached[start..end]);
                 }
             }
@@ -463,27 +472,27 @@ impl FileNode {
 }
 
 impl FolderNode {
-    fn apply_power_cut(&mut self, choice: &mut SurvivalChooser) {
+    fn apply_power_cut(&mut self, chooser: &mut SurvivalChooser) {
         let names: BTreeSet<String> = self
             .durable
             .keys()
             .chain(self.cached.keys())
             .cloned()
             .collect();
-        let mut left = BTreeMap::new();
+        let mut surviving_entries = BTreeMap::new();
         for name in names {
             let (old, new) = (self.durable.get(&name), self.cached.get(&name));
-            let kept = if old == new || !choice.survives() {
+            let kept = if old == new || !chooser.survives() {
                 old
             } else {
                 new
             };
             if let Some(inode) = kept {
-                left.insert(name, *inode);
+                surviving_entries.insert(name, *inode);
             }
         }
-        self.durable = left.clone();
-        self.cached = left;
+        self.durable = surviving_entries.clone();
+        self.cached = surviving_entries;
     }
 }
 

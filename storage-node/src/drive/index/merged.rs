@@ -51,18 +51,18 @@ impl MergeIterator {
     pub(super) fn next(&mut self) -> Result<Option<Entry>, Failure> {
         let heads = self.sources.iter().map(|(head, _)| head);
         // Among equal keys, `min_by_key` takes the first, which is the newest.
-        let Some(least) = heads.min_by_key(|(key, _)| key).copied() else {
+        let Some(smallest) = heads.min_by_key(|(key, _)| key).copied() else {
             return Ok(None);
         };
         for at in (0..self.sources.len()).rev() {
             let (head, source) = &mut self.sources[at];
-            if head.0 == least.0 {
+            if head.0 == smallest.0 {
                 match source.next()? {
                     Some(next) => *head = next,
                     None => drop(self.sources.remove(at)),
                 }
             }
         }
-        Ok(Some(least))
+        Ok(Some(smallest))
     }
 }

@@ -83,8 +83,8 @@ impl Run {
     /// Returns the number of the only page that can contain `key`.
     fn page_of(&self, key: &Key) -> u64 {
         let width = self.shape.width;
-        let firsts = &self.fences()[..self.shape.fences_len() - width];
-        count_up_to(firsts, width, &key.0[..width]).saturating_sub(1) as u64
+        let first_keys = &self.fences()[..self.shape.fences_len() - width];
+        count_up_to(first_keys, width, &key.0[..width]).saturating_sub(1) as u64
     }
 
     /// Looks up a key for which [`Run::may_have`] returned `true`. Returns `None` if the run has no
@@ -182,9 +182,9 @@ impl Cursor {
         let shape = self.run.shape;
         while self.next < shape.entries {
             let (page, slot) = (self.next / shape.per_page(), self.next % shape.per_page());
-            let held = (self.pages.len() / PAGE) as u64;
-            if page == self.first_page + held {
-                let count = (2 * held).clamp(1, READ_AHEAD_PAGES);
+            let buffered_pages = (self.pages.len() / PAGE) as u64;
+            if page == self.first_page + buffered_pages {
+                let count = (2 * buffered_pages).clamp(1, READ_AHEAD_PAGES);
                 let count = count.min(shape.pages() - page);
                 self.pages.resize(count as usize * PAGE, 0);
                 self.first_page = page;

@@ -91,8 +91,8 @@ impl StagedFragment {
 
     /// Chooses the cache mode for a write at `start`. `wanted` is the mode to use on flash.
     fn choose_cache(&mut self, core: &Core, start: u64, wanted: Cache) -> Cache {
-        let is_shared = core.large_writers.load(Ordering::Relaxed) > 1;
-        if self.cached_from.is_none() && is_shared && core.is_hard_disk() {
+        let has_other_writers = core.large_writers.load(Ordering::Relaxed) > 1;
+        if self.cached_from.is_none() && has_other_writers && core.is_hard_disk() {
             self.cached_from = Some(start);
         }
         match self.cached_from {
@@ -135,12 +135,12 @@ impl StagedFragment {
             let written = staged.write_pieces(pieces, at, cache);
             written.map_err(|failure| core.fail(failure))
         };
-        let mut front = vec![head];
+        let mut head_pieces = vec![head];
         match self.written_blocks {
-            0 => front.extend_from_slice(last.blocks()),
+            0 => head_pieces.extend_from_slice(last.blocks()),
             first => write(last.blocks(), Geometry::of(&self.header).block_at(first))?,
         }
-        write(&front, 0)?;
+        write(&head_pieces, 0)?;
         if self.cached_from.is_some() {
             // Allocating the exact length places the file right after the previous one. Delayed
             // allocation would leave a gap, which costs a seek.
@@ -257,9 +257,10 @@ impl FragmentWriter for LargeWriter {
         tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let mut acknowledge = Some(acknowledge);
-            let (head, to) = (head.into(), &mut acknowledge);
-            let done =
-                logged.and_then(move |()| publish(&core, *fragment, change, head, &batch, to));
+            let (head, acknowledge_slot) = (head.into(), &mut acknowledge);
+            let done = logged.and_then(move |()| {
+                publish(&core, *fragment, change, head, &batch, acknowledge_slot)
+            });
             if let Some(acknowledge) = acknowledge {
                 // The caller may have been cancelled.
                 let _ = acknowledge.send(done);

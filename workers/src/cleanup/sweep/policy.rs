@@ -70,12 +70,18 @@ impl SweepPolicy {
     ) -> Result<Cutoff, MetadataError> {
         let gateways = metadata.gateway_reads().await?;
         let (taken, now_ms) = (Instant::now(), metadata.now_ms());
-        let own = self.blobs.readers().open(Duration::ZERO);
+        let local_reads = self.blobs.readers().open(Duration::ZERO);
         let mut cutoff = Cutoff {
             taken_at: taken,
-            grace_slack_ms: grace_slack_ms(self.grace, own.oldest_unlisted),
+            grace_slack_ms: grace_slack_ms(self.grace, local_reads.oldest_unlisted),
             is_space_low: true,
-            being_read: Arc::new(own.versions.into_iter().map(Uuid::from_u128).collect()),
+            being_read: Arc::new(
+                local_reads
+                    .versions
+                    .into_iter()
+                    .map(Uuid::from_u128)
+                    .collect(),
+            ),
         };
         for gateway in &gateways {
             cutoff.restrict_for(gateway, self.grace, now_ms);

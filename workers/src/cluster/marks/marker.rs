@@ -116,12 +116,14 @@ impl Marker {
     pub async fn start(mut self) -> Result<RunningMarker, MarkError> {
         let began = Instant::now();
         loop {
-            let is_late = began.elapsed() > START_DEADLINE;
+            let is_past_deadline = began.elapsed() > START_DEADLINE;
             match self.round(Round::Check).await {
                 Ok(Claim::Held) => break,
                 Ok(Claim::Refused) => return Err(MarkError::Refused),
-                Ok(_) if is_late && self.observation.is_none() => return Err(MarkError::NoDrive),
-                Err(error) if is_late => return Err(error.into()),
+                Ok(_) if is_past_deadline && self.observation.is_none() => {
+                    return Err(MarkError::NoDrive);
+                }
+                Err(error) if is_past_deadline => return Err(error.into()),
                 Ok(_) | Err(_) => tokio::time::sleep(TICK).await,
             }
         }
@@ -197,19 +199,24 @@ impl Marker {
         let metadata = &self.marks.metadata;
         let now_ms = metadata.now_ms();
         let age_ms = |drive: &Drive| now_ms.abs_diff(records.of(drive.id).issued_ms);
-        let is_own = |drive: &Drive| drive.region == *metadata.region();
+        let is_in_own_region = |drive: &Drive| drive.region == *metadata.region();
         // When one drive has just become due, also mark the drives that are halfway to being due,
         // so that all drives end up being marked in the same round.
-        let is_just_due =
-            |drive: &Drive| is_own(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive));
-        let own_ms = match self.marks.fragments.known_drives().iter().any(is_just_due) {
+        let is_just_due = |drive: &Drive| {
+            is_in_own_region(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive))
+        };
+        let own_region_due_ms = match self.marks.fragments.known_drives().iter().any(is_just_due) {
             true => PERIOD_MS / 2,
             false => PERIOD_MS,
         };
         let is_due = |drive: &Drive| {
             // Wait twice as long for another region's drives, so that its own processes usually
             // mark them first.
-            let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
+            let due_ms = if is_in_own_region(drive) {
+                own_region_due_ms
+            } else {
+                2 * PERIOD_MS
+            };
             round == Round::Check || age_ms(drive) >= due_ms
         };
         let drive_marks = self.read(is_due).await;
@@ -295,12 +302,12 @@ impl Marker {
         }
         let later_epochs =
             marked_drives(&drive_marks).map(|(_, mark)| mark.epoch.number.saturating_add(1));
-        let number = later_epochs.fold(records.epoch.number, u64::max);
+        let epoch_number = later_epochs.fold(records.epoch.number, u64::max);
         if records.claim == Claim::Waiting {
             // Record the restore point before the observation starts. Running gateways keep serving
             // during it, and must learn now whether to hold back writes.
             if self.observation.is_none() && find_later_epoch(records, &drive_marks).is_none() {
-                self.record_restore_point(records, &drive_marks, number)
+                self.record_restore_point(records, &drive_marks, epoch_number)
                     .await?;
             }
             let observation = self.observation.get_or_insert_with(|| {
@@ -319,10 +326,15 @@ impl Marker {
                 return Ok(Claim::Waiting);
             }
         }
-        self.record_restore_point(records, &drive_marks, number)
+        self.record_restore_point(records, &drive_marks, epoch_number)
             .await?;
-        if self.marks.metadata.grant_claim(records, number).await? {
-            tracing::warn!("the drives now belong to this database, in epoch {number}");
+        if self
+            .marks
+            .metadata
+            .grant_claim(records, epoch_number)
+            .await?
+        {
+            tracing::warn!("the drives now belong to this database, in epoch {epoch_number}");
         }
         self.observation = None;
         let records = self.marks.records().await?;
@@ -343,7 +355,7 @@ impl Marker {
         &self,
         records: &MarkRecords,
         drive_marks: &DriveMarks,
-        number: u64,
+        epoch_number: u64,
     ) -> Result<(), MetadataError> {
         let (Some(files), metadata) = (&self.marks.journal, &self.marks.metadata) else {
             return Ok(());
@@ -360,7 +372,7 @@ impl Marker {
         let new = NewEpoch {
             epoch: records.epoch,
             claim: records.claim,
-            number,
+            number: epoch_number,
             is_rollback: marked_drives(drive_marks)
                 .any(|(_, mark)| mark.epoch.id == records.epoch.id),
             marked_ms: rollback_ms.or(newest_ms).unwrap_or(0),
@@ -398,10 +410,10 @@ impl Observation {
     /// that this database issued before its rollback may still arrive.
     fn is_in_use(&mut self, drive_marks: &DriveMarks) -> bool {
         for (drive, mark) in drive_marks {
-            let now = counter(*mark);
-            let (last, changes) = self.counters.entry(*drive).or_insert((now, 0));
-            *changes += u32::from(now > *last);
-            *last = now;
+            let current = counter(*mark);
+            let (last, changes) = self.counters.entry(*drive).or_insert((current, 0));
+            *changes += u32::from(current > *last);
+            *last = current;
         }
         self.counters.values().any(|(_, changes)| *changes >= 2)
             && !mutant::active(Mutant::ClaimDrivesInUse)

@@ -110,11 +110,11 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 None => self.letters.after = ChangeCursor::default(),
             }
         }
-        let is_free = self.window.is_free();
+        let is_key_idle = self.window.is_free();
         let Some(next) = &mut self.letters.next else {
             return Ok(());
         };
-        if next.is_in_flight || !is_free {
+        if next.is_in_flight || !is_key_idle {
             return Ok(());
         }
         next.is_in_flight = true;
@@ -169,10 +169,10 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 RetryOutcome::Refused { reason: refusal.0 }
             }
         };
-        let is_taken = result == RetryOutcome::Taken;
+        let is_accepted = result == RetryOutcome::Taken;
         self.log.record_retry_outcome(request, result).await?;
         self.letters.attempts.remove(&cursor);
-        if is_taken {
+        if is_accepted {
             self.status_cell.change(|status| status.retried += 1);
         } else {
             self.status_cell.change(|status| status.parked += 1);

@@ -70,8 +70,8 @@ impl RollbackChecks {
     /// Records the reconcile state in which a new cycle begins. `marks` caches that state and may
     /// lag behind the database, so its value is recorded too and does not trigger another cycle.
     pub(super) fn begin_cycle(&mut self, reconcile_pending_since_ms: Option<u64>) {
-        let shown = self.marks.status().reconcile_pending_since_ms;
-        self.reconciling_since_ms = [reconcile_pending_since_ms, shown];
+        let cached_since_ms = self.marks.status().reconcile_pending_since_ms;
+        self.reconciling_since_ms = [reconcile_pending_since_ms, cached_since_ms];
     }
 
     /// Starts a pass for each drive in `online` that needs one. Returns the drives that have a
@@ -81,16 +81,16 @@ impl RollbackChecks {
         for &drive in &online {
             let (behind_since_ms, running_pass) =
                 (behind.get(&drive).copied(), self.passes.get(&drive));
-            let is_new = behind_since_ms.is_some()
+            let is_newly_behind = behind_since_ms.is_some()
                 && running_pass.is_none_or(|pass| pass.behind_since_ms != behind_since_ms);
             let running_pass = running_pass.map(|pass| pass.oldest);
-            let restarted = self.marks.session(drive).and_then(|session| {
-                let (before, seen_ms) = self.sessions.insert(drive, (session, now_ms))?;
-                (before != session)
+            let oldest_after_restart = self.marks.session(drive).and_then(|session| {
+                let (previous_session, seen_ms) = self.sessions.insert(drive, (session, now_ms))?;
+                (previous_session != session)
                     .then(|| BlobId::lower_bound_at(seen_ms.saturating_sub(RECENT_MS)))
             });
-            let oldest = match restarted {
-                _ if is_new => OLDEST,
+            let oldest = match oldest_after_restart {
+                _ if is_newly_behind => OLDEST,
                 Some(recent) => running_pass.map_or(recent, |oldest| oldest.min(recent)),
                 None => continue,
             };

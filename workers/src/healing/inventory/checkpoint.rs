@@ -120,15 +120,15 @@ impl Inventory {
             .saved_ms
             .checked_sub(saved.began_ms)
             .map(Duration::from_millis);
-        let left = age.map_or(Duration::ZERO, |age| {
+        let time_left = age.map_or(Duration::ZERO, |age| {
             self.periods.period.saturating_sub(age)
         });
         let cycle = match saved.running.take() {
             Some((passed, report)) => Cycle::after(passed, report),
-            None if left.is_zero() => return self.begin().await,
+            None if time_left.is_zero() => return self.begin().await,
             None => Cycle::recent(self.before_last_writes().await?),
         };
-        self.due = Instant::now() + left;
+        self.due = Instant::now() + time_left;
         self.checkpoint = Some(saved);
         if let Some(behind) = &mut self.behind {
             behind.begin_cycle(pending);
@@ -145,9 +145,9 @@ impl Inventory {
 
     /// Saves the position of a cycle that is between two pages, every few seconds.
     pub(super) async fn save_position(&mut self, cycle: &Cycle) -> Result<(), MetadataError> {
-        let is_time = self.clock.now_ms().abs_diff(self.saved_ms) >= SAVE_EVERY_MS;
+        let is_save_due = self.clock.now_ms().abs_diff(self.saved_ms) >= SAVE_EVERY_MS;
         let is_between_pages = cycle.page.is_none() && cycle.files.drives_left() == 0;
-        if !is_time || !is_between_pages || cycle.recent_after.is_some() {
+        if !is_save_due || !is_between_pages || cycle.recent_after.is_some() {
             return Ok(());
         }
         self.save(Some((cycle.passed, cycle.report.clone()))).await

@@ -179,11 +179,11 @@ impl ObservedDrives {
 }
 
 fn is_nearly_equal(saved: &Drive, drive: &Drive) -> bool {
-    let with_free_of = Drive {
+    let with_saved_free_bytes = Drive {
         free_bytes: saved.free_bytes,
         ..drive.clone()
     };
-    *saved == with_free_of
+    *saved == with_saved_free_bytes
         && saved.free_bytes.abs_diff(drive.free_bytes) <= drive.capacity_bytes / FREE_SPACE_PARTS
 }
 
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_state_is_said_once() {
+    fn a_state_change_is_reported_once() {
         let mut observed = ObservedDrives::default();
         let online = drive(DriveState::Online, 500);
         let missing = drive(DriveState::Missing, 0);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_at_the_start_is_said() {
+    fn a_drive_that_is_missing_at_startup_is_reported() {
         let mut observed = ObservedDrives::default();
         let missing = drive(DriveState::Missing, 0);
         let gone = StateChange {
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metadata_is_told_of_states_at_once_and_of_space_in_steps() {
+    fn only_state_changes_and_large_space_changes_need_saving() {
         let mut observed = ObservedDrives::default();
         let first = [drive(DriveState::Online, 500)];
         assert!(!observed.is_saved(&first));

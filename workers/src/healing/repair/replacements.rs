@@ -147,9 +147,9 @@ impl<'a> Replacement<'a> {
         readable: &HashSet<DriveId>,
     ) -> Self {
         let of_blob = placed.iter().filter(|it| it.blob.blob == stray.blob);
-        let (here, elsewhere): (Vec<&BlobWithDebts>, Vec<&BlobWithDebts>) =
+        let (in_stray_region, in_other_regions): (Vec<&BlobWithDebts>, Vec<&BlobWithDebts>) =
             of_blob.partition(|it| it.blob.placement.region == stray.region);
-        for current in here.iter().copied() {
+        for current in in_stray_region.iter().copied() {
             let placement = &current.blob.placement;
             if placement.generation == stray.generation
                 && let Some(&placed_drive) = placement.drives.get(usize::from(stray.index.0))
@@ -164,7 +164,11 @@ impl<'a> Replacement<'a> {
                 };
             }
         }
-        let candidates = if here.is_empty() { elsewhere } else { here };
+        let candidates = if in_stray_region.is_empty() {
+            in_other_regions
+        } else {
+            in_stray_region
+        };
         if candidates.is_empty() {
             return Self::Unneeded;
         }

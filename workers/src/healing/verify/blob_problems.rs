@@ -69,8 +69,8 @@ pub(super) fn current(blob: &BlobAudit) -> Option<(&PlacementAudit, Layout)> {
     let is_live = blob.state.as_deref() == Some("live");
     let newest = blob.placements.last().filter(|_| is_live)?;
     let layout = *newest.layout.as_ref().ok()?;
-    let fits = newest.drives.len() == usize::from(layout.width());
-    fits.then_some((newest, layout))
+    let has_layout_width = newest.drives.len() == usize::from(layout.width());
+    has_layout_width.then_some((newest, layout))
 }
 
 /// Returns all problems of a blob. `observed` is the observed state of its current placement.

@@ -141,8 +141,8 @@ impl Reader<'_> {
                 }
             }
         } else {
-            let mut none = Hashes::default();
-            self.read(version, 0..version.size, &mut whole, &mut none)
+            let mut no_part_hashes = Hashes::default();
+            self.read(version, 0..version.size, &mut whole, &mut no_part_hashes)
                 .await?;
         }
         let whole = whole.finish();
@@ -241,9 +241,9 @@ impl<'v> StoredHashes<'v> {
         // Test the attributes here, because an empty object has no blob whose read would show that
         // it is encrypted.
         let encryption = attributes.encryption.as_ref();
-        let is_keyed = matches!(encryption, Some(Encryption::CustomerKey { .. }));
-        let is_hex = |text: &str| {
-            !is_keyed
+        let has_customer_key = matches!(encryption, Some(Encryption::CustomerKey { .. }));
+        let is_md5 = |text: &str| {
+            !has_customer_key
                 && !attributes.has_foreign_etag
                 && text.len() == 32
                 && text.bytes().all(|b| b.is_ascii_hexdigit())
@@ -251,10 +251,10 @@ impl<'v> StoredHashes<'v> {
         let etag = version.etag.as_str();
         let is_multipart_etag = etag
             .rsplit_once('-')
-            .is_some_and(|(hex, count)| is_hex(hex) && count.parse::<u32>().is_ok());
+            .is_some_and(|(hex, count)| is_md5(hex) && count.parse::<u32>().is_ok());
         let checksum = attributes.checksum.as_ref();
         Self {
-            whole_md5: is_hex(etag).then_some(etag),
+            whole_md5: is_md5(etag).then_some(etag),
             whole_checksum: checksum.filter(|stored| !stored.composite),
             parts_md5: (is_multipart_etag && version.is_multipart).then_some(etag),
             parts_checksum: checksum.filter(|stored| stored.composite && version.is_multipart),

@@ -112,10 +112,10 @@ impl Run<'_> {
                     }
                 };
                 let is_last = listed.len() < LIST_PAGE;
-                let mut is_end = is_last;
+                let mut is_page_done = is_last;
                 for fragment in listed {
                     if page.end.is_some_and(|end| fragment.blob > end) {
-                        is_end = true;
+                        is_page_done = true;
                         break;
                     }
                     cursor.after = Some(fragment.clone());
@@ -131,7 +131,7 @@ impl Run<'_> {
                     }
                 }
                 self.throttle_or_stop().await?;
-                if is_end {
+                if is_page_done {
                     lists.listed.insert(cursor.drive);
                     break;
                 }
@@ -249,14 +249,17 @@ impl Run<'_> {
         if self.verifier.is_live {
             let mut debts = Vec::new();
             for pause in RECHECK_PAUSES {
-                let Some(now) = self.verifier.metadata.audit_blob(blob).await? else {
+                let Some(current) = self.verifier.metadata.audit_blob(blob).await? else {
                     return Ok(());
                 };
                 let observed = self
-                    .fragment_states(&now, &Listings::individual(&self.verifier.store.drives()))
+                    .fragment_states(
+                        &current,
+                        &Listings::individual(&self.verifier.store.drives()),
+                    )
                     .await;
-                problems = blob_problems::find_problems(&now, &observed);
-                debts = record::new_debts(&now, &observed, &self.verifier.region);
+                problems = blob_problems::find_problems(&current, &observed);
+                debts = record::new_debts(&current, &observed, &self.verifier.region);
                 let is_broken = problems
                     .iter()
                     .any(|problem| problem.severity == Severity::Broken);
@@ -355,12 +358,12 @@ impl Run<'_> {
                     return Ok(());
                 }
                 found = self.verifier.metadata.audit_found(drive, fragment).await?;
-                if is_known(&found, drive) || !self.wait_for_recheck(pause).await {
+                if is_tracked_in_metadata(&found, drive) || !self.wait_for_recheck(pause).await {
                     break;
                 }
             }
         }
-        if is_known(&found, drive) {
+        if is_tracked_in_metadata(&found, drive) {
             self.report.looked.known_unplaced += 1;
             return Ok(());
         }
@@ -409,7 +412,10 @@ impl Run<'_> {
     }
 }
 
-fn is_known(found: &holdfast_metadata::repair::audit::FragmentAudit, drive: DriveId) -> bool {
+fn is_tracked_in_metadata(
+    found: &holdfast_metadata::repair::audit::FragmentAudit,
+    drive: DriveId,
+) -> bool {
     found.is_stray
         || found.is_debt_target
         || found.placed.and_then(|named| named.drive()) == Some(drive)

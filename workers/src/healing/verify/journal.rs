@@ -56,7 +56,7 @@ impl Run<'_> {
     }
 
     async fn read(&self, file_store: Arc<dyn FileStore>) -> Option<JournalCheck> {
-        let (pace, until_dropped) = match self.verifier.is_live {
+        let (pace, throttle_guard) = match self.verifier.is_live {
             true => {
                 let (pace, guard) = CheckThrottle::beside_requests();
                 (pace, Some(guard))
@@ -68,7 +68,7 @@ impl Run<'_> {
             checks = reading => checks.ok().flatten(),
             () = self.stop.cancelled() => None,
         };
-        drop(until_dropped);
+        drop(throttle_guard);
         checks
     }
 }

@@ -104,8 +104,8 @@ pub(super) fn new_debts(
             FragmentState::Valid | FragmentState::Unreadable(_) => return None,
         };
         let mut known = blob.debts.iter();
-        let is_known = known.any(|it| it.generation == generation && it.index == observed.index);
-        (!is_known).then(|| Debt {
+        let has_debt = known.any(|it| it.generation == generation && it.index == observed.index);
+        (!has_debt).then(|| Debt {
             fragment: FragmentId {
                 blob: blob.blob,
                 region: region.clone(),

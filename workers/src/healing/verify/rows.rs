@@ -146,8 +146,9 @@ impl Run<'_> {
 
     async fn is_unchanged(&mut self, usage: &UsageAudit) -> Result<bool, VerifyError> {
         let before = BucketId(usage.bucket.0 - 1);
-        let now = self.verifier.metadata.audit_usage(before, 1).await?.pop();
-        Ok(now.is_some_and(|now| now.bucket == usage.bucket && now.told == usage.told))
+        let current = self.verifier.metadata.audit_usage(before, 1).await?.pop();
+        Ok(current
+            .is_some_and(|current| current.bucket == usage.bucket && current.told == usage.told))
     }
 
     async fn change_log(&mut self) -> Result<(), VerifyError> {
@@ -173,7 +174,7 @@ impl Run<'_> {
         );
         let object = affected_by_change(change);
         if change.is_contradicted() {
-            let now = match (change.version_sequence, change.head_sequence) {
+            let contradiction = match (change.version_sequence, change.head_sequence) {
                 (_, Some(head)) if head < change.sequence => {
                     format!("its key's last sequence is {head}")
                 }
@@ -182,7 +183,7 @@ impl Run<'_> {
                     format!("the version is still at sequence {version}")
                 }
             };
-            let message = format!("{row}, and {now}");
+            let message = format!("{row}, and {contradiction}");
             self.add_row_finding(Invariant::I12, message, Some(object.clone()));
         }
         if change.is_vanished {
@@ -248,9 +249,9 @@ fn exceeded_budgets(memory: MemoryUse) -> Vec<String> {
     ]
     .into_iter()
     .filter(|(_, used)| *used > memory.limit_bytes)
-    .map(|(message, used)| {
+    .map(|(operations, used)| {
         format!(
-            "{message} use {used} bytes of memory, above their limit of {}",
+            "{operations} use {used} bytes of memory, above their limit of {}",
             memory.limit_bytes
         )
     })
@@ -265,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_above_its_limit_is_told() {
+    fn exceeded_memory_budgets_are_reported() {
         let memory = |writes_bytes, reads_bytes| MemoryUse {
             documents_bytes: 0,
             writes_bytes,
@@ -273,14 +274,14 @@ mod tests {
             limit_bytes: 100,
         };
         assert!(exceeded_budgets(memory(100, 100)).is_empty());
-        let told = exceeded_budgets(memory(101, 0));
+        let messages = exceeded_budgets(memory(101, 0));
         assert_eq!(
-            told,
+            messages,
             ["writes use 101 bytes of memory, above their limit of 100"]
         );
-        let told = exceeded_budgets(memory(3, 102));
+        let messages = exceeded_budgets(memory(3, 102));
         assert_eq!(
-            told,
+            messages,
             ["reads use 102 bytes of memory, above their limit of 100"]
         );
     }

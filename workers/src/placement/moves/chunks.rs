@@ -30,12 +30,12 @@ pub(crate) const fn is_large_cluster(drives: &[Drive]) -> bool {
 /// How many bytes of fragments may go to each of `targets` before others are chosen.
 pub(crate) fn chunk_bytes(drives: &[Drive], targets: &Targets) -> u64 {
     let is_target = |drive: &&Drive| targets.iter().any(|target| target.1 == drive.id);
-    let least_free = drives
+    let min_free_bytes = drives
         .iter()
         .filter(is_target)
         .map(|it| it.free_bytes)
         .min();
-    match least_free {
+    match min_free_bytes {
         Some(free_bytes) if is_large_cluster(drives) => free_bytes / CHUNKS_PER_TARGET,
         _ => 0,
     }
@@ -121,8 +121,9 @@ impl Chunks {
     /// Ends the chunks that go to one of these drives.
     pub(crate) fn avoid(&mut self, drives: &[DriveId]) {
         if !drives.is_empty() {
-            let goes_there = |chunk: &Chunk| chunk.moves.iter().any(|it| drives.contains(&it.1));
-            self.0.retain(|_, chunk| !goes_there(chunk));
+            let targets_avoided_drive =
+                |chunk: &Chunk| chunk.moves.iter().any(|it| drives.contains(&it.1));
+            self.0.retain(|_, chunk| !targets_avoided_drive(chunk));
         }
     }
 }

@@ -30,17 +30,17 @@ impl BlobChecks {
     fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
         // The owner that a check recorded may since have been deleted, or its key or policy may
         // have changed. So use the blob's current owners instead, if all of them are known.
-        let named = self.checks.iter().flat_map(|check| {
+        let relevant_owners = self.checks.iter().flat_map(|check| {
             match check.is_underprotected && !owners.is_truncated {
                 true => owners.known.as_slice(),
                 false => check.owner.as_slice(),
             }
         });
-        let needs =
-            named.filter_map(|owner| policies.scheme_to_protect(&self.placed, owner, drives));
+        let protecting_schemes = relevant_owners
+            .filter_map(|owner| policies.scheme_to_protect(&self.placed, owner, drives));
         let has_general_check = self.checks.iter().any(|it| it.owner.is_none());
         let preferred = || policies.scheme_for_owners(&self.placed, owners, drives);
-        needs
+        protecting_schemes
             .max_by_key(|it| it.layout.m())
             .or_else(|| preferred().filter(|_| has_general_check))
     }

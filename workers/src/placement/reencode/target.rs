@@ -143,8 +143,8 @@ impl Policies {
         let requirements = self.requirements(&blob.placement.region, blob.len, owners)?;
         let is_strong_enough = current.m() >= requirements.parity;
         let wanted: Vec<&Scheme> = requirements.of_hottest().collect();
-        let suits_one = wanted.iter().any(|it| matches_scheme(blob, it, drives));
-        if is_strong_enough && (wanted.is_empty() || suits_one) {
+        let matches_a_hottest_owner = wanted.iter().any(|it| matches_scheme(blob, it, drives));
+        if is_strong_enough && (wanted.is_empty() || matches_a_hottest_owner) {
             return None;
         }
         // Keep at least the current redundancy if some owners are unknown and may need it, or if an

@@ -43,10 +43,10 @@ pub(super) fn choose<'d>(
     copies: usize,
 ) -> Vec<&'d Drive> {
     while chosen.len() < copies {
-        let free = candidates
+        let unchosen = candidates
             .iter()
             .filter(|drive| chosen.iter().all(|it| it.id != drive.id));
-        let best = free.min_by_key(|drive| {
+        let best = unchosen.min_by_key(|drive| {
             let on_node = chosen.iter().filter(|it| it.node == drive.node).count();
             let in_zone = chosen.iter().filter(|it| it.zone == drive.zone).count();
             let is_new = !preferred.contains(&drive.id);
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_spread_over_nodes_and_zones_before_existing_ones_count() {
+    fn node_and_zone_diversity_outranks_existing_copies() {
         let drive = |number: u8| Drive {
             id: DriveId::from_bytes([number; 16]),
             region: Region::parse("here").unwrap(),

@@ -255,9 +255,9 @@ impl JournalMaintenance {
             candidates.retain(|it| !failing.contains(&it.id));
         }
         let share = self.pause().div_duration_f64(VERIFY_PERIOD);
-        let verified = MIN_VERIFIED_FILES.max((chain.len() as f64 * share) as usize);
+        let verify_count = MIN_VERIFIED_FILES.max((chain.len() as f64 * share) as usize);
         let first = self.next_verified % chain.len().max(1);
-        self.next_verified = first + verified;
+        self.next_verified = first + verify_count;
         let (mut tasks, mut choices) = (Vec::new(), HashMap::new());
         for (at, name) in chain.iter().enumerate() {
             let holders = &survey.files[name];
@@ -267,7 +267,7 @@ impl JournalMaintenance {
                     .map(|it| it.id)
                     .collect()
             });
-            if (at + chain.len() - first) % chain.len() < verified
+            if (at + chain.len() - first) % chain.len() < verify_count
                 || wanted.iter().any(|it| !holders.contains(it))
             {
                 tasks.push(Task::EnsureCopies(*name, wanted.clone()));
@@ -367,8 +367,8 @@ impl Worker for JournalMaintenance {
         if self.round.tasks.is_empty() && self.round.runs.is_empty() {
             self.begin_round().await?;
         }
-        let rest = self.round.tasks.len().saturating_sub(TASKS_PER_STEP);
-        let (tasks, this) = (self.round.tasks.split_off(rest), &*self);
+        let remaining_tasks = self.round.tasks.len().saturating_sub(TASKS_PER_STEP);
+        let (tasks, this) = (self.round.tasks.split_off(remaining_tasks), &*self);
         let outcomes = stream::iter(tasks)
             .map(|task: Task| this.run(task))
             .buffer_unordered(TASKS_AT_ONCE);
@@ -385,12 +385,12 @@ impl Worker for JournalMaintenance {
                 }
             });
         }
-        if rest == 0
+        if remaining_tasks == 0
             && let Some(run) = self.round.runs.pop()
         {
             self.merge(run).await;
         }
-        if rest > 0 || !self.round.runs.is_empty() {
+        if remaining_tasks > 0 || !self.round.runs.is_empty() {
             return Ok(Progress::Busy);
         }
         self.failed_rounds = self

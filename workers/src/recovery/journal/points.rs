@@ -83,10 +83,11 @@ impl JournalDrives {
         let mut is_stored = true;
         for point in &points {
             let mut lacking = self.writable_drives();
-            let all = lacking.len();
+            let writable_count = lacking.len();
             lacking.retain(|it| !survey.point_records.contains(&(*it, *point)));
-            let had = all - lacking.len();
-            is_stored &= had + self.write_record(point, lacking).await > all / 2;
+            let already_stored = writable_count - lacking.len();
+            is_stored &=
+                already_stored + self.write_record(point, lacking).await > writable_count / 2;
         }
         for (drive, record) in &survey.point_records {
             if is_stored

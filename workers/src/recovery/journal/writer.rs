@@ -49,7 +49,7 @@ pub struct JournalWriter {
     /// it. This measures how long the chain has stalled.
     stalled: Option<(u64, Instant)>,
     /// Whether this process has not tried to write a segment yet.
-    is_new: bool,
+    is_first_write: bool,
     /// Whether this writer runs in a gateway.
     is_standby: bool,
     /// The stamp of the last segment that this process confirmed. It is set only while the chain is
@@ -73,7 +73,7 @@ impl JournalWriter {
             step_began: Instant::now(),
             policies_read: None,
             stalled: None,
-            is_new: true,
+            is_first_write: true,
             is_standby: false,
             own_stamp: None,
             walk_rows: MAX_WALK_ROWS,
@@ -142,8 +142,8 @@ impl JournalWriter {
             }
         } else if let Some(journal) = journal {
             self.doing = describe(&journal, has_space);
-            let walks = has_space && journal.needs_walk(self.region.metadata.now_ms());
-            let is_due = walks || (journal.is_current && journal.has_changes());
+            let should_walk = has_space && journal.needs_walk(self.region.metadata.now_ms());
+            let is_due = should_walk || (journal.is_current && journal.has_changes());
             if !is_due || !self.should_write(&journal) {
                 return Ok(Progress::Idle);
             }
@@ -155,9 +155,11 @@ impl JournalWriter {
         }
         // After a failure, write the changes without a part of the walk, because the walk may have
         // caused the failure.
-        let walks = may_walk && self.unconfirmed_attempts == 0;
-        let progress = self.write(if walks { self.walk_rows } else { 0 }).await;
-        if walks {
+        let should_walk = may_walk && self.unconfirmed_attempts == 0;
+        let progress = self
+            .write(if should_walk { self.walk_rows } else { 0 })
+            .await;
+        if should_walk {
             let is_fast =
                 self.unconfirmed_attempts == 0 && self.step_began.elapsed() < TAKEOVER_AFTER;
             let rows = if is_fast {
@@ -176,7 +178,7 @@ impl JournalWriter {
         // A new process also counts the time that the chain stalled before the process started.
         // Otherwise a worker that restarts every few seconds would never write.
         let age = journal.recovery_point().age_ms.map(Duration::from_millis);
-        if self.is_new && age.is_some_and(|it| it >= TAKEOVER_AFTER) {
+        if self.is_first_write && age.is_some_and(|it| it >= TAKEOVER_AFTER) {
             return true;
         }
         self.stalled_for(journal.stamp) >= TAKEOVER_AFTER
@@ -217,7 +219,7 @@ impl JournalWriter {
         if self.own_stamp.take().is_none() {
             self.region.prepare_to_write().await?;
         }
-        self.is_new = false;
+        self.is_first_write = false;
         self.unconfirmed_attempts += 1;
         let Some(segment) = self.store(walk_rows).await? else {
             self.unconfirmed_attempts = 0;

@@ -26,12 +26,12 @@ pub(super) struct Space {
 impl Space {
     /// Returns whether all blobs fit without eviction. Blobs larger than the entire budget are
     /// ignored, because they are never copied.
-    pub(super) fn holds_all(self, wanted: &[WantedBlob]) -> bool {
+    pub(super) fn fits_all(self, wanted: &[WantedBlob]) -> bool {
         let lens = wanted.iter().map(|it| it.len);
-        self.holds(lens.filter(|len| *len <= self.budget_bytes).sum())
+        self.fits(lens.filter(|len| *len <= self.budget_bytes).sum())
     }
 
-    const fn holds(self, len: u64) -> bool {
+    const fn fits(self, len: u64) -> bool {
         self.used_bytes.saturating_add(len) <= self.budget_bytes
     }
 
@@ -40,7 +40,7 @@ impl Space {
     fn free(&mut self, len: u64, victims: &[Victim], before_ms: u64) -> usize {
         let mut count = 0;
         for victim in victims {
-            if self.holds(len) || victim.read_ms >= before_ms {
+            if self.fits(len) || victim.read_ms >= before_ms {
                 break;
             }
             self.used_bytes = self.used_bytes.saturating_sub(victim.len);
@@ -99,7 +99,7 @@ impl Plan {
             }
             let (mut freed, before_ms) = (space, wanted.first_ms.saturating_sub(SKEW_MS));
             let count = freed.free(wanted.len, &victims[dropped..], before_ms);
-            if freed.holds(wanted.len) {
+            if freed.fits(wanted.len) {
                 freed.used_bytes += wanted.len;
                 plan.queue.insert(wanted.blob);
             } else if evictable.is_partial && dropped + count == victims.len() {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_colder_copies_make_way_and_only_if_that_is_enough() {
+    fn colder_copies_are_evicted_only_if_the_blob_then_fits() {
         assert_eq!(outcome(50, 10, 4), [0, 1, 0]);
         assert_eq!(outcome(40, 10, 4), [1, 1, 0]);
         assert_eq!(outcome(40, 20, 4), [2, 1, 0]);

@@ -40,9 +40,9 @@ impl ReadCounts {
         }
         let earlier = || self.older.remove(&blob).unwrap_or_default();
         let reads = self.newer.entry(blob).or_insert_with(earlier);
-        let none = ReadCount::default();
-        if reads.count == none || count == none {
-            (reads.count, reads.first_ms) = (none, read_ms);
+        let zero = ReadCount::default();
+        if reads.count == zero || count == zero {
+            (reads.count, reads.first_ms) = (zero, read_ms);
         }
         reads.count = reads.count.plus(count);
         reads.last_ms = reads.last_ms.max(read_ms);
@@ -61,18 +61,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_fills_no_more_than_two_tables_and_a_hot_blob_outlives_it() {
+    fn a_scan_uses_bounded_memory_and_keeps_a_hot_blobs_count() {
         let blob = |number: usize| BlobId::from_bytes((number as u128).to_be_bytes());
-        let (mut heat, one) = (ReadCounts::default(), ReadCount::whole(1));
+        let (mut counts, one) = (ReadCounts::default(), ReadCount::whole(1));
         for number in 1..=2 * MAX_BLOBS + 10 {
-            heat.record(blob(number), one, 5);
+            counts.record(blob(number), one, 5);
             if number % (MAX_BLOBS / 2) == 1 {
-                heat.record(blob(0), one, 5);
+                counts.record(blob(0), one, 5);
             }
         }
-        assert!(heat.newer.len().max(heat.older.len()) <= MAX_BLOBS);
-        assert_eq!(heat.last_read_ms(blob(1)), 0);
-        let hot = heat.record(blob(0), one, 9);
+        assert!(counts.newer.len().max(counts.older.len()) <= MAX_BLOBS);
+        assert_eq!(counts.last_read_ms(blob(1)), 0);
+        let hot = counts.record(blob(0), one, 9);
         assert_eq!((hot.count, hot.first_ms), (ReadCount::whole(6), 5));
     }
 }

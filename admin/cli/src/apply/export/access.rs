@@ -9,7 +9,7 @@ use holdfast_model::oidc::OidcSettings;
 use toml::Value;
 
 use super::document::{Document, Entry, duration, list, quota, rate_limit};
-use super::texts_by_name;
+use super::string_table;
 use crate::Admin;
 
 impl Admin {
@@ -58,7 +58,7 @@ impl Admin {
                     .with("account", account)
                     .with("groups", sorted(holder.groups.iter().map(String::as_str)))
                     .with("policies", sorted(policies))
-                    .with("inline", texts_by_name(&holder.inline))
+                    .with("inline", string_table(&holder.inline))
                     .with("description", role.description.filter(|it| !it.is_empty()))
                     .with(
                         "max_session",

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_stays_one_value() {
+    fn special_characters_cannot_inject_toml() {
         for text in [
             "",
             "a\"\n[[user]]\nname = \"x",

@@ -66,11 +66,11 @@ impl ClusterFile {
     pub(super) fn check_regions(&self, text: &str) -> Result<(), Invalid> {
         let names = || self.region.iter().map(|it| &it.name);
         check_names("region", text, names())?;
-        let ends = self
+        let limit_regions = self
             .bandwidth_limit
             .iter()
             .flat_map(|it| [&it.from, &it.to]);
-        for name in names().chain(ends) {
+        for name in names().chain(limit_regions) {
             Region::parse(name.get_ref())
                 .map_err(|error| invalid_at(text, name, error.to_string()))?;
         }

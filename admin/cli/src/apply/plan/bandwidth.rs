@@ -23,7 +23,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             };
             let request = api::SetBandwidthLimit::new(from, to).with(&limit);
             plan.add_change(Stage::Policy, format!("set the {what}"), request)
-                .showing([setting.difference()]);
+                .add_differences([setting.difference()]);
         }
     }
     if options.prune {

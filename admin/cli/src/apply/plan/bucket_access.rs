@@ -35,7 +35,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 format!("set the access to {what}"),
                 request,
             )
-            .showing(changing.iter().map(|it| it.difference()));
+            .add_differences(changing.iter().map(|it| it.difference()));
         }
     }
 }

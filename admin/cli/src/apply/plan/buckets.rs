@@ -137,7 +137,7 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
         account.unwrap_or_default()
     );
     plan.add_change(Stage::Bucket, description, api::CreateBucket.with(&body))
-        .causing(Effect::Bucket(name.to_owned()));
+        .with_effect(Effect::Bucket(name.to_owned()));
 }
 
 /// Returns the bucket's settings that are each changed by a request of their own, together with the
@@ -207,7 +207,7 @@ fn settings(
                 on_off(switch.default),
             );
             let loss = switch.text.deleted_when_off.filter(|_| !wanted);
-            setting.words = Some(setting.difference().deleting(loss));
+            setting.words = Some(setting.difference().with_data_loss(loss));
             settings.push((setting, (switch.request)(name, wanted).untyped()));
         }
     }

@@ -30,7 +30,10 @@ impl Difference {
         Self::new(setting, vec![with_units(before)], vec![with_units(after)])
     }
 
-    pub(super) fn deleting(mut self, losses: impl IntoIterator<Item = impl Into<String>>) -> Self {
+    pub(super) fn with_data_loss(
+        mut self,
+        losses: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
         self.deletes.extend(losses.into_iter().map(Into::into));
         self
     }

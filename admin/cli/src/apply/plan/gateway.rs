@@ -17,7 +17,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         let description = "set minio_compat of all gateways".to_owned();
         let request = api::SetGatewaySettings.with(wanted);
         plan.add_change(Stage::Policy, description, request)
-            .showing([setting.difference()]);
+            .add_differences([setting.difference()]);
     }
 }
 

@@ -110,13 +110,13 @@ fn update(
             plan.add_problem(what.clone(), reason);
             continue;
         }
-        differences.push(Difference::of_values(key.name, &before, &after).deleting(lost));
+        differences.push(Difference::of_values(key.name, &before, &after).with_data_loss(lost));
         new = next;
     }
     if !differences.is_empty() {
         let request = replace(entry.name(), &now.settings, &new);
         plan.add_change(Stage::BucketSetting, format!("set {what}"), request)
-            .showing(differences);
+            .add_differences(differences);
     }
 }
 
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_the_file_lacks_stay() {
+    fn omitted_settings_are_unchanged() {
         assert_eq!(planned("", true).0, None);
         assert_eq!(planned("history_window = \"168h\"", true).0, None);
         let expected = HistorySettingsView {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_window_needs_confirmation_and_holds_up_nothing_else() {
+    fn shorter_window_needs_confirmation_but_other_changes_proceed() {
         let keys = "history_window = \"off\"\nchange_feed = \"1m\"";
         let (sent, plan) = planned(keys, false);
         assert_eq!(

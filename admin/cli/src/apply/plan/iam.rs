@@ -69,7 +69,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 .account(entry.account.as_ref())
                 .with(request);
             let mut change = change(stage, format!("{request}{in_account}"), call);
-            change.showing(differences::of(request, cluster.entity(&entry.note)));
+            change.add_differences(differences::of(request, cluster.entity(&entry.note)));
             change
         };
         let what = describe(&entry.note);
@@ -82,7 +82,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 .changes
                 .push_mut(planned(Stage::Identity, &entry.create));
             if let IamRequest::CreateAccount { name, .. } = &entry.create {
-                create.causing(Effect::Account(name.clone())).stage = Stage::Account;
+                create.with_effect(Effect::Account(name.clone())).stage = Stage::Account;
             }
         }
         for (setting, request) in &entry.settings {
@@ -326,13 +326,14 @@ pub(super) fn compare(
     mut wanted: BTreeMap<String, Item>,
     cluster: &Cluster,
 ) -> Vec<(Setting, Option<IamRequest>)> {
-    let later = cluster.applied.range(prefix.to_owned()..);
-    let noted = later.map_while(|(note, _)| note.strip_prefix(prefix).map(str::to_owned));
+    let notes_from_prefix = cluster.applied.range(prefix.to_owned()..);
+    let recorded_keys =
+        notes_from_prefix.map_while(|(note, _)| note.strip_prefix(prefix).map(str::to_owned));
     let mut keys: Vec<String> = found
         .keys()
         .chain(wanted.keys())
         .cloned()
-        .chain(noted)
+        .chain(recorded_keys)
         .collect();
     keys.sort();
     keys.dedup();

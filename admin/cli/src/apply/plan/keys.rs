@@ -33,7 +33,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 plan.add_problem(what.clone(), reason);
             }
             if cluster.unusable_keys.contains(id) {
-                plan.leave(what.clone(), format!("key {id} is disabled or has expired"));
+                plan.leave_unchanged(what.clone(), format!("key {id} is disabled or has expired"));
             }
         }
         let (mut added, mut removed) = (Vec::new(), Vec::new());
@@ -67,7 +67,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             let access_key = setting.note[key_prefix(&note).len()..].to_owned();
             let call = api::ChangeIam::new().account(user.account.as_ref());
             plan.add_change(stage, request.to_string(), call.with(&request))
-                .causing(Effect::Key {
+                .with_effect(Effect::Key {
                     user: note.clone(),
                     access_key,
                 });

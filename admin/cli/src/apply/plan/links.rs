@@ -20,14 +20,14 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             } else if fields.secret_key.is_none() {
                 // This is no error: an exported file has no secrets, and applying it to another
                 // store must succeed.
-                plan.leave(what, "a new link needs `secret_file`");
+                plan.leave_unchanged(what, "a new link needs `secret_file`");
             } else if fields.access_key.is_none() {
                 plan.add_problem(what, "a new link needs `access_key`");
             } else {
                 let request = api::AddLink::new(name).with(&fields);
                 let url = fields.url.as_deref().unwrap_or_default();
                 plan.add_change(Stage::Link, format!("add {what}"), request)
-                    .showing([Difference::of_values("url", "none", url)]);
+                    .add_differences([Difference::of_values("url", "none", url)]);
             }
             continue;
         };
@@ -38,12 +38,12 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             names.push("secret");
         }
         if names.contains(&"access_key") && fields.secret_key.is_none() {
-            plan.leave(what, "another `access_key` needs its `secret_file`");
+            plan.leave_unchanged(what, "another `access_key` needs its `secret_file`");
         } else if !names.is_empty() {
             let description = format!("update {what}: {}", names.join(", "));
             let request = api::UpdateLink::new(name).with(&select_fields(fields, &names));
             plan.add_change(Stage::Link, description, request)
-                .showing(changing.iter().map(|it| it.difference()));
+                .add_differences(changing.iter().map(|it| it.difference()));
         }
     }
     if options.prune {

@@ -88,7 +88,7 @@ fn classes<'a>(
 ) -> impl Iterator<Item = (&'a DriveView, &'a DriveClass, Setting)> {
     let node_drives = cluster.drives.iter().filter(move |drive| {
         find_drive(cluster, entry.name(), &drive.path).is_some_and(|it| it.id == drive.id)
-            && is_named(entry, &drive.path)
+            && is_drive_declared(entry, &drive.path)
     });
     node_drives.filter_map(move |drive| {
         let class = entry.class_of(&drive.path)?;
@@ -132,7 +132,7 @@ fn add_node(entry: &NodeEntry, plan: &mut Plan) {
     // A dry run can't list these drives, because only the node knows its folders.
     let drives = Difference::of_values("drives", "none", "all its folders");
     register_node(name, address, description, plan)
-        .showing(entry.drives.is_none().then_some(drives));
+        .add_differences(entry.drives.is_none().then_some(drives));
 }
 
 /// Plans the request that adds a node. Repeating it is harmless: the server queries the node's
@@ -152,7 +152,7 @@ fn register_node<'p>(
         class: None,
     };
     plan.add_change(Stage::Node, description, api::AddNode.with(&body))
-        .causing(Effect::Node(node.to_owned()))
+        .with_effect(Effect::Node(node.to_owned()))
 }
 
 fn update_node(
@@ -196,7 +196,7 @@ fn update_node(
     }
     set_classes(entry, cluster, options, plan);
     let node_drives = cluster.drives.iter().filter(|it| it.node == name);
-    for drive in node_drives.filter(|it| is_draining(it) && is_named(entry, &it.path)) {
+    for drive in node_drives.filter(|it| is_draining(it) && is_drive_declared(entry, &it.path)) {
         // Skip a drive that was replaced by another drive in the same folder.
         if find_drive(cluster, name, &drive.path).is_some_and(|it| it.id != drive.id) {
             continue;
@@ -278,7 +278,7 @@ fn is_draining(drive: &DriveView) -> bool {
     drive.state == DriveState::Draining || is_offline && drive.draining.is_some()
 }
 
-fn is_named(entry: &NodeEntry, path: &String) -> bool {
+fn is_drive_declared(entry: &NodeEntry, path: &String) -> bool {
     let drives = entry.drives.as_ref();
     drives.is_none_or(|drives| drives.contains(path))
 }
@@ -301,7 +301,7 @@ fn prune_node(node: &NodeView, cluster: &Cluster, options: PlanOptions, plan: &m
     } else {
         let request = api::DrainNode::new(name).request();
         plan.add_change(Stage::Prune, format!("drain node {name}"), request)
-            .causing(Effect::Drain(node_drives.map(|it| it.id.clone()).collect()));
+            .with_effect(Effect::Drain(node_drives.map(|it| it.id.clone()).collect()));
     }
 }
 
@@ -310,7 +310,7 @@ fn prune_node(node: &NodeView, cluster: &Cluster, options: PlanOptions, plan: &m
 fn prune_drives(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     let name = entry.name();
     let node_drives = cluster.drives.iter().filter(|it| it.node == name);
-    for drive in node_drives.filter(|it| !is_named(entry, &it.path)) {
+    for drive in node_drives.filter(|it| !is_drive_declared(entry, &it.path)) {
         let what = format!("drive {} of node {name}", drive.path);
         if !options.override_manual && !cluster.was_applied(&drive_note_name(name, &drive.path)) {
             plan.keep_manual_change(what, "it was added by hand");
@@ -323,7 +323,7 @@ fn prune_drives(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan
         } else {
             let request = api::DrainDrive::new(&drive.id).request();
             plan.add_change(Stage::Prune, format!("drain {what}"), request)
-                .causing(Effect::Drain(vec![drive.id.clone()]));
+                .with_effect(Effect::Drain(vec![drive.id.clone()]));
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
     for entry in &file.policy {
         let name = entry.name();
         let what = format!("policy {name}");
-        let needed = match cluster.policies.iter().find(|it| it.name == name) {
+        let policy_change = match cluster.policies.iter().find(|it| it.name == name) {
             Some(policy) => update(entry, policy, cluster, options, plan),
             None if !options.override_manual && cluster.was_applied(&note_name(name)) => {
                 plan.keep_manual_change(what, "it was deleted by hand");
@@ -36,8 +36,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             }
         };
         match regions::obstacle(file, entry, cluster) {
-            Some(reason) if needed.is_some() => plan.add_problem(what, reason),
-            _ => plan.changes.extend(needed),
+            Some(reason) if policy_change.is_some() => plan.add_problem(what, reason),
+            _ => plan.changes.extend(policy_change),
         }
     }
     if options.prune && !file.policy.is_empty() {
@@ -248,7 +248,7 @@ fn update(
     };
     let request = api::UpdateStoragePolicy::new(name).with(&body);
     let mut change = change(Stage::Policy, format!("change {what}"), request);
-    change.showing(changing.iter().map(|it| it.difference()));
+    change.add_differences(changing.iter().map(|it| it.difference()));
     Some(change)
 }
 
@@ -259,13 +259,13 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
         let name = &policy.name;
         let what = format!("policy {name}");
         // Buckets that the file moves to another policy will have moved before pruning runs.
-        let stays = |bucket: &&String| {
+        let keeps_policy = |bucket: &&String| {
             let entry = file.bucket.iter().find(|it| it.name() == bucket.as_str());
             entry.is_none_or(|it| it.policy.as_ref().is_none_or(|it| it == name))
         };
         let buckets = cluster.buckets.iter().filter(|it| it.policy == *name);
-        if let Some(bucket) = buckets.map(|it| &it.name).find(stays) {
-            plan.leave(what, format!("bucket {bucket} uses it"));
+        if let Some(bucket) = buckets.map(|it| &it.name).find(keeps_policy) {
+            plan.leave_unchanged(what, format!("bucket {bucket} uses it"));
         } else if !options.override_manual && !cluster.was_applied(&note_name(name)) {
             plan.keep_manual_change(what, "it was created by hand");
         } else {

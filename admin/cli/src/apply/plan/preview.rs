@@ -52,7 +52,7 @@ pub(in crate::apply) fn preview(
         }
         for change in step {
             if let Some(effect) = &change.effect {
-                assume(effect, file, &mut cluster);
+                simulate_effect(effect, file, &mut cluster);
             }
             tried.insert(change.description.clone());
             changes.push(change);
@@ -60,7 +60,7 @@ pub(in crate::apply) fn preview(
     }
 }
 
-fn assume(effect: &Effect, file: &ClusterFile, cluster: &mut Cluster) {
+fn simulate_effect(effect: &Effect, file: &ClusterFile, cluster: &mut Cluster) {
     const IN_FILE: &str = "changes are planned for the file's entries";
     match effect {
         Effect::Node(name) => {

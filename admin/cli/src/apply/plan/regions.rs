@@ -33,7 +33,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         let all = cluster.regions.iter().flat_map(|it| &it.regions);
         for region in all.filter(|it| !it.is_first && !is_named(file, &it.name)) {
             let reason = "it is not in the file, but `apply` never removes a region";
-            plan.leave(format!("region {}", region.name), reason);
+            plan.leave_unchanged(format!("region {}", region.name), reason);
         }
     }
 }
@@ -98,13 +98,14 @@ pub(super) fn obstacle(
     entry: &PolicyEntry,
     cluster: &Cluster,
 ) -> Option<String> {
-    let full = entry
+    let full_copy_regions = entry
         .region_copies
         .iter()
         .flatten()
         .map(|it| it.region.as_str());
     let on_demand = entry.copies_on_demand.iter().flatten();
-    full.chain(on_demand.map(|it| it.region.as_str()))
+    full_copy_regions
+        .chain(on_demand.map(|it| it.region.as_str()))
         .find_map(|region| {
             let is_pending = |node: &NodeEntry| {
                 let has_no_drives = cluster.region(region).is_none_or(|it| it.drives == 0);

@@ -41,7 +41,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 format!("set the retention of {what}"),
                 request,
             )
-            .showing(changing.iter().map(|it| it.difference()));
+            .add_differences(changing.iter().map(|it| it.difference()));
         }
     }
 }
@@ -67,7 +67,7 @@ fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
         let loss = "objects that are written from now on are destroyed when they are overwritten or deleted";
         let words = Difference::of_values("versioning", on_off(now.versioning), on_off(wanted));
         let values = [now.versioning, wanted, false].map(|it| it.to_string());
-        setting(words.deleting((!wanted).then_some(loss)), values)
+        setting(words.with_data_loss((!wanted).then_some(loss)), values)
     });
     let object_lock = entry.object_lock.map(|wanted| {
         let (before, after) = (
@@ -85,7 +85,10 @@ fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
         let before = words::lifecycle(&now.lifecycle, now.has_other_rules);
         let words = Difference::new("lifecycle", before, words::lifecycle(wanted, false));
         let losses = wanted.iter().flat_map(|it| losses(it, &now.lifecycle));
-        setting(words.deleting(losses), [stored, rules(wanted), rules(&[])])
+        setting(
+            words.with_data_loss(losses),
+            [stored, rules(wanted), rules(&[])],
+        )
     });
     [versioning, object_lock, lifecycle]
         .into_iter()
@@ -107,15 +110,15 @@ fn losses(rule: &LifecycleRuleView, old: &[LifecycleRuleView]) -> Vec<String> {
             Some((it.abort_upload_days?, None))
         }),
     ];
-    let is_wider = |old: &&LifecycleRuleView| {
+    let covers_rule = |old: &&LifecycleRuleView| {
         let has_tag = |(key, value)| rule.tags.get::<String>(key) == Some(value);
         rule.prefix.starts_with(&old.prefix) && old.tags.iter().all(has_tag)
     };
     let loss = |(verb, deletion): (&str, Deletion)| {
-        let (age, spared) = deletion(rule)?;
-        let mut earlier = old.iter().filter(is_wider).filter_map(deletion);
+        let (age, kept_versions) = deletion(rule)?;
+        let mut earlier = old.iter().filter(covers_rule).filter_map(deletion);
         let (scope, days) = (words::lifecycle_scope(rule), words::days(age));
-        (!earlier.any(|it| it.0 <= age && it.1 <= spared))
+        (!earlier.any(|it| it.0 <= age && it.1 <= kept_versions))
             .then(|| format!("this {verb} {scope} after {days}, existing ones too"))
     };
     kinds.into_iter().filter_map(loss).collect()
@@ -139,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_rule_that_deletes_more_or_sooner_is_marked() {
+    fn data_loss_is_reported_only_if_a_rule_deletes_more_or_sooner() {
         let rule =
             |text: &str| toml::from_str::<LifecycleRuleView>(&text.replace(", ", "\n")).unwrap();
         for (old, new, is_marked) in [

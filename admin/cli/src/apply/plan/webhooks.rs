@@ -23,7 +23,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 body.token.take_if(|it| it.is_empty());
                 let request = api::CreateWebhook.with(&body);
                 plan.add_change(Stage::Policy, format!("create {what}"), request)
-                    .showing([Difference::of_values("url", "none", &address(&body))]);
+                    .add_differences([Difference::of_values("url", "none", &address(&body))]);
             }
         }
     }
@@ -58,15 +58,15 @@ fn update(
     if !differences.is_empty() {
         let request = api::UpdateWebhook::new(&webhook.name).with(&entry.request());
         plan.add_change(Stage::Policy, format!("update {what}"), request)
-            .showing(differences);
+            .add_differences(differences);
     }
 }
 
 fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for webhook in prunable(file, cluster) {
         let what = format!("webhook {}", webhook.name);
-        if let Some(bucket) = remaining_user(&webhook.name, file, cluster, plan) {
-            plan.leave(what, format!("bucket {bucket} uses it"));
+        if let Some(bucket) = bucket_still_using(&webhook.name, file, cluster, plan) {
+            plan.leave_unchanged(what, format!("bucket {bucket} uses it"));
             continue;
         }
         if !options.override_manual && !cluster.was_applied(&note_name(&webhook.name)) {
@@ -76,7 +76,7 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
         let removal = Difference::of_values("url", &address(&stored(webhook)), "none");
         let request = api::DeleteWebhook::new(&webhook.name).request();
         plan.add_change(Stage::Prune, format!("delete {what}"), request)
-            .showing([removal.deleting(["its undelivered events are dropped"])]);
+            .add_differences([removal.with_data_loss(["its undelivered events are dropped"])]);
     }
 }
 
@@ -91,7 +91,7 @@ pub(in crate::apply) fn prunable<'c>(
 }
 
 /// Returns a bucket that still sends events to `webhook` after the changes in `plan`.
-fn remaining_user<'c>(
+fn bucket_still_using<'c>(
     webhook: &str,
     file: &ClusterFile,
     cluster: &'c Cluster,

@@ -29,7 +29,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             };
             let request = api::SetWorkerPace::new(name).with(&pace);
             plan.add_change(Stage::Policy, format!("set the pace of {what}"), request)
-                .showing([setting.difference()]);
+                .add_differences([setting.difference()]);
         }
     }
 }

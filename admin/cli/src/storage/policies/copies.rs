@@ -45,7 +45,7 @@ pub(crate) fn region_copy_text(copy: &PolicyRegionView) -> String {
 /// Parses a filter such as `prefix=raw/,tag=KEY=VALUE,from=1MiB,below=1GiB,class=STANDARD`.
 pub(super) fn filter(text: &str) -> Result<ObjectFilter, String> {
     let mut filter = ObjectFilter::default();
-    let mut seen = Vec::new();
+    let mut given_conditions = Vec::new();
     for part in text.split(',') {
         let (name, value) = part
             .split_once('=')
@@ -71,12 +71,12 @@ pub(super) fn filter(text: &str) -> Result<ObjectFilter, String> {
                 ));
             }
         }
-        if seen.contains(&(name, tag)) {
+        if given_conditions.contains(&(name, tag)) {
             return Err(format!(
                 "`{name}` is given twice: repeat --copy-filter for alternatives"
             ));
         }
-        seen.push((name, tag));
+        given_conditions.push((name, tag));
     }
     Ok(filter)
 }
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_is_read_whole_or_refused() {
+    fn valid_filters_parse_and_invalid_ones_are_rejected() {
         let read =
             filter("prefix=a=1/, tag=k=v=w,tag=empty=,from=1KiB,below=2KiB,class=VIDEO").unwrap();
         assert_eq!(

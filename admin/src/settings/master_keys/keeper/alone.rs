@@ -28,7 +28,7 @@ use crate::settings::master_keys::share::ids;
 
 /// The setting that lists the ids of the keys that encrypt only secrets and no objects, separated
 /// by spaces.
-const RESERVED_KEYS_SETTING: &str = "master_keys_for_secrets";
+const SECRETS_ONLY_KEYS_SETTING: &str = "master_keys_for_secrets";
 
 /// The locations of a single server's master keys.
 pub struct KeyLocations {
@@ -113,12 +113,15 @@ impl MasterKeys {
         } else if this.keys().is_empty() {
             refuse_lost_keys(&this.file, &known)?;
             let is_new_server = known.is_empty() && !folders.is_empty();
-            let is_reserved = is_new_server && (folders.len() == 1 || plan.needs_single_drive);
-            this.make_first_key(store_state, is_reserved).await?;
+            let is_for_secrets_only =
+                is_new_server && (folders.len() == 1 || plan.needs_single_drive);
+            this.make_first_key(store_state, is_for_secrets_only)
+                .await?;
         }
-        check_newest(&this.keyring, &known)?;
+        check_newest_is_not_retired(&this.keyring, &known)?;
         warn_of_missing(&this.keyring, &known);
-        this.keyring.reserve_for_secrets(this.reserved().await?);
+        this.keyring
+            .reserve_for_secrets(this.secrets_only_key_ids().await?);
         metadata.use_keyring(this.keyring.clone());
         Ok(this)
     }
@@ -142,14 +145,14 @@ impl MasterKeys {
     async fn make_first_key(
         &self,
         store_state: StoreState,
-        is_reserved: bool,
+        is_for_secrets_only: bool,
     ) -> Result<(), MasterKeysError> {
         let key = MasterKey::random(self.clock.now_ms());
-        if is_reserved {
-            self.reserve(key.id()).await?;
+        if is_for_secrets_only {
+            self.restrict_to_secrets(key.id()).await?;
         }
         let new = key.clone();
-        let kept = self.pass(store_state, move |pass| {
+        let stored = self.pass(store_state, move |pass| {
             pass.storage.keys.push(new);
             match pass.share(true) {
                 Some(set) => pass.finish(Some(&set)),
@@ -158,7 +161,7 @@ impl MasterKeys {
                 None => pass.write_file(Vec::new()),
             }
         });
-        kept.await?;
+        stored.await?;
         tracing::info!(id = %key.id(), "created a master key");
         self.keyring.add(key);
         Ok(())
@@ -171,13 +174,13 @@ impl MasterKeys {
     ) -> Result<MasterKeyId, KeyChangeError> {
         let key = MasterKey::random(self.clock.now_ms());
         let (id, new) = (key.id().clone(), key.clone());
-        let kept = async {
+        let stored = async {
             let is_exposed_by_one_disk = self.coverage.lock().is_exposed_by_one_disk;
             if is_exposed_by_one_disk
                 && !self.keys().is_empty()
                 && self.keyring.wrapping_key_for_objects().is_err()
             {
-                self.reserve(&id).await?;
+                self.restrict_to_secrets(&id).await?;
             }
             let pass = self.pass(self.store_state_of(server).await?, move |pass| {
                 pass.storage.keys.insert(0, new);
@@ -189,7 +192,7 @@ impl MasterKeys {
             });
             pass.await
         };
-        if !kept
+        if !stored
             .await
             .map_err(|error| KeyChangeError::Failed(error_chain(&error)))?
         {
@@ -199,11 +202,11 @@ impl MasterKeys {
                     .to_owned(),
             ));
         }
-        let admitted = self
+        let registered = self
             .metadata
             .register_master_keys(vec![id.to_string()])
             .await;
-        admitted.map_err(|error| failed(&error))?;
+        registered.map_err(|error| failed(&error))?;
         self.keyring.add(key);
         tracing::info!(%id, "created a new master key");
         Ok(id)
@@ -252,14 +255,14 @@ impl MasterKeys {
     ) -> Result<T, MasterKeysError> {
         let storage = self.storage.clone().expect("a single server has one");
         let (mut storage, coverage) = (storage.lock_owned().await, Arc::clone(&self.coverage));
-        let passed = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let mut pass = storage.gather(&store_state)?;
             let result = steps(&mut pass);
             let after = pass.coverage();
             *coverage.lock() = after;
             result
         });
-        passed.await?
+        task.await?
     }
 
     async fn store_state_of(&self, server: &dyn ShapeSource) -> Result<StoreState, MetadataError> {
@@ -267,10 +270,10 @@ impl MasterKeys {
         store_state(&self.metadata, &self.clock, shape, drives).await
     }
 
-    async fn reserved(&self) -> Result<Vec<String>, MetadataError> {
+    async fn secrets_only_key_ids(&self) -> Result<Vec<String>, MetadataError> {
         let ids = self
             .metadata
-            .setting(RESERVED_KEYS_SETTING)
+            .setting(SECRETS_ONLY_KEYS_SETTING)
             .await?
             .unwrap_or_default();
         Ok(ids.split_whitespace().map(str::to_owned).collect())
@@ -278,11 +281,11 @@ impl MasterKeys {
 
     /// Records that a new key may encrypt only the secrets of access keys, and no objects. It is
     /// called before the key is stored.
-    async fn reserve(&self, id: &MasterKeyId) -> Result<(), MetadataError> {
-        let mut ids = self.reserved().await?;
+    async fn restrict_to_secrets(&self, id: &MasterKeyId) -> Result<(), MetadataError> {
+        let mut ids = self.secrets_only_key_ids().await?;
         ids.push(id.to_string());
         self.metadata
-            .put_setting(RESERVED_KEYS_SETTING, &ids.join(" "))
+            .put_setting(SECRETS_ONLY_KEYS_SETTING, &ids.join(" "))
             .await?;
         self.keyring.reserve_for_secrets(ids);
         Ok(())
@@ -334,7 +337,10 @@ fn refuse_lost_keys(file: &Path, known: &[MasterKeyUse]) -> Result<(), MasterKey
     Err(MasterKeysError::Lost(file.to_owned(), lost.join(", ")))
 }
 
-fn check_newest(keyring: &Keyring, known: &[MasterKeyUse]) -> Result<(), MasterKeysError> {
+fn check_newest_is_not_retired(
+    keyring: &Keyring,
+    known: &[MasterKeyUse],
+) -> Result<(), MasterKeysError> {
     let Ok(newest) = keyring.wrapping() else {
         return Ok(());
     };
@@ -346,9 +352,9 @@ fn check_newest(keyring: &Keyring, known: &[MasterKeyUse]) -> Result<(), MasterK
 }
 
 fn warn_of_missing(keyring: &Keyring, known: &[MasterKeyUse]) {
-    let here = keyring.keys();
+    let loaded_keys = keyring.keys();
     for known in known.iter().filter(|known| known.blobs + known.secrets > 0) {
-        if here.iter().all(|key| key.id().as_str() != known.key) {
+        if loaded_keys.iter().all(|key| key.id().as_str() != known.key) {
             tracing::error!(
                 id = known.key,
                 blobs = known.blobs,
@@ -365,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_keys_are_not_replaced_in_silence() {
+    fn lost_or_retired_keys_fail_the_startup_checks() {
         let used = |key: &str, blobs, retired| MasterKeyUse {
             key: key.to_owned(),
             retired,
@@ -378,7 +384,7 @@ mod tests {
         assert!(error.to_string().contains("backup"), "{error}");
         let ring = Keyring::new([MasterKey::random(0)]).unwrap();
         let newest = ring.wrapping().unwrap().id().to_string();
-        assert!(check_newest(&ring, &[used(&newest, 0, false)]).is_ok());
-        assert!(check_newest(&ring, &[used(&newest, 0, true)]).is_err());
+        assert!(check_newest_is_not_retired(&ring, &[used(&newest, 0, false)]).is_ok());
+        assert!(check_newest_is_not_retired(&ring, &[used(&newest, 0, true)]).is_err());
     }
 }

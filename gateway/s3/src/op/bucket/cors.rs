@@ -134,9 +134,9 @@ impl CorsConfiguration {
     ) -> Option<(&CorsRule, OriginMatch)> {
         self.rules.iter().find_map(|rule| {
             let matched = rule.matches_origin(origin)?;
-            let fits = rule.methods.contains(&method)
+            let is_allowed = rule.methods.contains(&method)
                 && headers.iter().all(|header| rule.allows_header(header));
-            fits.then_some((rule, matched))
+            is_allowed.then_some((rule, matched))
         })
     }
 }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn one_star_stands_for_anything() {
+    fn wildcard_matches_zero_or_more_characters() {
         for (pattern, text, expected) in [
             ("*", "https://a", true),
             ("*", "", true),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_decides() {
+    fn first_matching_rule_applies() {
         let put = rule(
             &["https://a.de"],
             &[CorsMethod::Put],
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_could_not_be_meant_are_refused() {
+    fn invalid_rules_are_rejected() {
         let good = rule(&["*"], &[CorsMethod::Get], &["*"]);
         let with = |change: &dyn Fn(&mut CorsRule)| {
             let mut rule = good.clone();

@@ -280,16 +280,16 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
         ("AbortIncompleteMultipartUpload", rule.abort_days.is_some()),
         ("ExpiredObjectDeleteMarker", marker),
     ] {
-        let cannot = |what: &str| {
+        let conflict_with = |what: &str| {
             Err(S3Error::invalid_request(format!(
                 "{action} cannot be specified with {what}."
             )))
         };
         if is_present && !filter.tags.is_empty() {
-            return cannot("Tags");
+            return conflict_with("Tags");
         }
         if is_present && (filter.larger_than.is_some() || filter.smaller_than.is_some()) {
-            return cannot("Object Size");
+            return conflict_with("Object Size");
         }
     }
     let expires = rule.expiration.is_some() || rule.has_marker_false || rule.noncurrent.is_some();
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_without_an_id_are_given_one_that_is_free() {
+    fn rules_without_an_id_get_an_unused_one() {
         let all = of(vec![
             rule(""),
             rule("rule-1"),
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_are_awss() {
+    fn limits_match_aws() {
         let numbered = |count: u32| (0..count).map(|n| rule(&n.to_string())).collect();
         assert!(of(numbered(1000)).is_ok());
         assert_eq!(
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_is_safe_in_a_header() {
+    fn expiration_header_encodes_the_rule_id() {
         let notice = LifecycleNotice {
             at: Timestamp::from_ms(1_355_788_800_000),
             rule_id: "a \"b\", é".to_owned(),

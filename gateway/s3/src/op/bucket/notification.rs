@@ -91,8 +91,9 @@ impl TargetArn {
             ] if is_account(account) => (*service, *region, *name),
             _ => return None,
         };
-        let good = text.len() <= Self::MAX_LEN && service == kind.service() && !webhook.is_empty();
-        good.then(|| Self {
+        let is_valid =
+            text.len() <= Self::MAX_LEN && service == kind.service() && !webhook.is_empty();
+        is_valid.then(|| Self {
             text: text.to_owned(),
             region: region.to_owned(),
             webhook: webhook.to_owned(),
@@ -152,8 +153,8 @@ impl NotificationConfiguration {
         }
         for (at, rule) in rules.iter().enumerate() {
             rule.check()?;
-            let twin = |other: &NotificationRule| other.id.is_some() && other.id == rule.id;
-            if rules[..at].iter().any(twin) {
+            let has_same_id = |other: &NotificationRule| other.id.is_some() && other.id == rule.id;
+            if rules[..at].iter().any(has_same_id) {
                 return Err(invalid(
                     "Same ID used for multiple configurations. IDs must be unique",
                 ));
@@ -402,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn no_event_may_fit_two_rules() {
+    fn overlapping_rules_are_rejected() {
         let both = |one: &NotificationRule, other: &NotificationRule| {
             let taken = NotificationConfiguration::new(vec![one.clone(), other.clone()]);
             assert_eq!(
@@ -441,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_is_refused() {
+    fn invalid_rules_are_rejected() {
         let of = |change: &dyn Fn(&mut NotificationRule)| {
             let mut rule = rule(&["s3:ObjectCreated:*"], "", "");
             change(&mut rule);

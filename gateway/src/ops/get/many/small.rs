@@ -65,25 +65,25 @@ impl Handler {
     async fn content_of(&self, read: &SmallRead, blob: &Bytes) -> Option<BufferedObject> {
         let (version, slice) = (&read.row.0, read.slice());
         let range = slice.blob_offset + read.range.start..slice.blob_offset + read.range.end;
-        let cut = |range: Range<u64>| {
+        let slice_of_blob = |range: Range<u64>| {
             let is_within = range.end <= blob.len() as u64;
             is_within.then(|| blob.slice(range.start as usize..range.end as usize))
         };
         let mut bytes = match &slice.seal {
-            None => vec![cut(range)?],
+            None => vec![slice_of_blob(range)?],
             Some(seal) => {
                 let key = self.unseal(slice.blob.blob, seal, None).ok()?;
-                let sealed = |range| stream::iter(cut(range).map(Ok::<_, !>));
-                let open = Open::range(&key, seal.content_len, &range, sealed)?;
+                let read_ciphertext = |range| stream::iter(slice_of_blob(range).map(Ok::<_, !>));
+                let open = Open::range(&key, seal.content_len, &range, read_ciphertext)?;
                 open.try_collect().await.ok()?
             }
         };
         let len = read.range.end - read.range.start;
         if len == version.size {
-            let all = stream::iter(bytes).map(Ok).boxed();
+            let body = stream::iter(bytes).map(Ok).boxed();
             // The name for the error message is empty, because this error is discarded. GetObject
             // then reads the object again, and reports the failure with its name.
-            let verified = verify_whole_object(version, String::new(), all)
+            let verified = verify_whole_object(version, String::new(), body)
                 .await
                 .ok()?;
             bytes = verified.try_collect().await.ok()?;

@@ -20,7 +20,7 @@ use crate::model::{Attributes, BucketId, Bypass, ChangeEvent, Logged, VersionId,
 use crate::objects::foreign::Provenance;
 use crate::objects::locks;
 use crate::objects::lookup::versions;
-use crate::objects::versions::dating::{date, rules_of};
+use crate::objects::versions::dating::{rules_of, set_due_time};
 use crate::objects::versions::write::{self, ExistingVersion, NewVersion, WriteTarget};
 use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::regions::copying::table::Policies;
@@ -70,7 +70,7 @@ impl Apply for ApplyToVersion {
             .await?
             .filter(|_| !bucket.mode.is_importing())
         else {
-            date(tx, &self.uid, None).await?;
+            set_due_time(tx, &self.uid, None).await?;
             return Ok(LifecycleOutcome::Nothing);
         };
         if let Some(corruption) = &found.corruption {
@@ -95,11 +95,11 @@ impl Apply for ApplyToVersion {
         let stays_below_marker = existing.is_current && bucket.versioning == Versioning::Enabled;
         let outcome = match rules.decide(&subject, newer, day, now_ms) {
             Decision::NotBefore(due_ms) => {
-                date(tx, &self.uid, Some(due_ms)).await?;
+                set_due_time(tx, &self.uid, Some(due_ms)).await?;
                 LifecycleOutcome::Nothing
             }
             Decision::Never => {
-                date(tx, &self.uid, None).await?;
+                set_due_time(tx, &self.uid, None).await?;
                 LifecycleOutcome::Nothing
             }
             // As at AWS, a transition comes before a delete marker. The version stays due, so the
@@ -234,7 +234,7 @@ impl ApplyToVersion {
     /// whether a version may be removed precedes every change.
     async fn try_again_tomorrow(&self, tx: &mut Tx<'_>) -> Result<LifecycleOutcome> {
         let tomorrow = tx.rules().day().midnight_after(tx.trusted_ms(), 0);
-        date(tx, &self.uid, Some(tomorrow)).await?;
+        set_due_time(tx, &self.uid, Some(tomorrow)).await?;
         Ok(LifecycleOutcome::Locked)
     }
 }

@@ -106,7 +106,7 @@ impl WalkLifecycle {
             let next_key = rows.get(index + 1).map(|next| next.bytes(1)).transpose()?;
             let is_only_version = next_key.as_ref() != Some(&key);
             if let Some(due_ms) = next_due_ms(rules, row, &key, is_only_version, day)? {
-                dating::advance(tx, &row.uuid(0)?, due_ms).await?;
+                dating::move_due_time_earlier(tx, &row.uuid(0)?, due_ms).await?;
             }
             walked += 1;
             end = Some((key, row.number(2)?));

@@ -60,12 +60,12 @@ pub(crate) async fn probe(
         let server = servers.iter().find(|server| server.is_at(host));
         (server, host.clone(), true)
     });
-    let others = servers
+    let not_in_url = servers
         .iter()
         .filter(|server| !hosts.iter().any(|host| server.is_at(host)))
         .filter_map(|server| Some((Some(server), server.options(hosts)?, false)));
     let probes = in_url
-        .chain(others)
+        .chain(not_in_url)
         .map(|(server, options, is_in_url)| async move {
             let address = address_of(&options);
             let mut probe = ServerProbe {

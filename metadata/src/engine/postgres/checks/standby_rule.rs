@@ -21,8 +21,8 @@ impl StandbyRule {
     /// `None` unless the servers are in several regions.
     pub(crate) fn new(servers: &[DatabaseServer], leader: &PgConnectOptions) -> Option<Self> {
         let leader = servers.iter().find(|server| server.is_at(leader))?;
-        let is_stretched = servers.iter().any(|server| server.region != leader.region);
-        is_stretched.then(|| Self {
+        let spans_regions = servers.iter().any(|server| server.region != leader.region);
+        spans_regions.then(|| Self {
             leader: leader.clone(),
             servers: servers.to_vec(),
         })
@@ -51,24 +51,24 @@ impl StandbyRule {
         let is_named = |server: &DatabaseServer, name: &str| {
             name == "*" || name.eq_ignore_ascii_case(&server.name)
         };
-        let mut nearby = Vec::new();
+        let mut in_leader_region = Vec::new();
         for server in &self.servers {
             let is_neighbour = server.region == self.leader.region && *server != self.leader;
             if is_neighbour && names.iter().any(|name| is_named(server, name)) {
-                nearby.push(server.name.clone());
+                in_leader_region.push(server.name.clone());
             }
         }
         for name in names.iter().filter(|name| *name != NO_STANDBY) {
             if !self.servers.iter().any(|server| is_named(server, name)) {
-                nearby.push(format!("{name} (not in metadata.servers)"));
+                in_leader_region.push(format!("{name} (not in metadata.servers)"));
             }
         }
-        (nearby.len() >= needed).then(|| {
-            nearby.insert(0, self.leader.name.clone());
+        (in_leader_region.len() >= needed).then(|| {
+            in_leader_region.insert(0, self.leader.name.clone());
             format!(
                 "PostgreSQL's synchronous_standby_names is `{setting}`, so a commit may reach \
                  only {} and be lost with region {}: make it wait for a standby in another region",
-                nearby.join(" and "),
+                in_leader_region.join(" and "),
                 self.leader.region
             )
         })
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_is_safe_if_the_leaders_region_cannot_meet_it() {
+    fn a_setting_is_safe_if_it_needs_a_standby_in_another_region() {
         let servers = [("e1", "east"), ("e2", "east"), ("w-1", "west")];
         let servers = servers.map(|(name, region)| DatabaseServer {
             name: name.to_owned(),

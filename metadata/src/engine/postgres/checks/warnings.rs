@@ -102,8 +102,8 @@ pub(crate) async fn check(
     failover: Option<Failover>,
     pool_size: u32,
 ) -> Result<SettingsReport, sqlx::Error> {
-    let facts = sqlx::query_as(READ_REPLICATION_AND_LIMITS).bind(i64::from(LIMIT_LOCK));
-    let rows: Vec<ReplicationAndLimitsRow> = facts.fetch_all(connection).await?;
+    let query = sqlx::query_as(READ_REPLICATION_AND_LIMITS).bind(i64::from(LIMIT_LOCK));
+    let rows: Vec<ReplicationAndLimitsRow> = query.fetch_all(connection).await?;
     let &(standbys, are_synchronous, is_commit_waiting, commits_wait, ..) =
         rows.first().ok_or(sqlx::Error::RowNotFound)?;
     let mut warnings = Vec::new();

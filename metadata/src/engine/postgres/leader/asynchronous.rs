@@ -63,9 +63,9 @@ impl TimelineRecorder {
     pub(super) async fn update(
         &mut self,
         connection: &mut PgConnection,
-        checked: &SettingsReport,
+        report: &SettingsReport,
     ) -> Result<(), sqlx::Error> {
-        let sql = match checked {
+        let sql = match report {
             SettingsReport {
                 is_asynchronous: true,
                 ..
@@ -78,7 +78,7 @@ impl TimelineRecorder {
         };
         let change = sqlx::query(sql).bind(ASYNCHRONOUS_ROW).bind(&self.value);
         change.execute(connection).await?;
-        self.may_exist = checked.is_asynchronous;
+        self.may_exist = report.is_asynchronous;
         Ok(())
     }
 }

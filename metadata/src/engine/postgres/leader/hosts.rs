@@ -83,10 +83,10 @@ const READ_IDENTITY: &str = "SELECT pg_is_in_recovery(), \
 /// Queries a server's identity. Returns `None` for a standby.
 async fn query_identity(
     connection: &mut PgConnection,
-    in_full: bool,
+    with_timeline: bool,
 ) -> Result<Option<LeaderIdentity>, NoLeader> {
     let querying = sqlx::query_as(READ_IDENTITY)
-        .bind(in_full)
+        .bind(with_timeline)
         .fetch_one(connection);
     let response = timeout(RESPONSE_TIMEOUT, querying).await;
     let (is_standby, timeline, system): (bool, i64, i64) =
@@ -326,7 +326,7 @@ impl Hosts {
         let mut silent: HashSet<_> = hosts.clone().collect();
         let mut querying: FuturesUnordered<_> =
             hosts.map(|host| query_after_pause(host, None)).collect();
-        let (mut leaders, mut failed) = (Vec::new(), NoLeader::Silent);
+        let (mut leaders, mut last_error) = (Vec::new(), NoLeader::Silent);
         let mut until = Instant::now() + 2 * RESPONSE_TIMEOUT;
         while !silent.is_empty()
             && let Ok(Some((host, response))) = timeout_at(until, querying.next()).await
@@ -337,20 +337,20 @@ impl Hosts {
                     until = until.min(Instant::now() + OTHER_HOSTS_WAIT);
                     leaders.push(found);
                 }
-                Err(error @ NoLeader::NoTimeline(_)) => failed = error,
+                Err(error @ NoLeader::NoTimeline(_)) => last_error = error,
                 // "Only standbys responded" is more informative than the error of one offline host.
-                Err(_) if matches!(failed, NoLeader::Standbys | NoLeader::NoTimeline(_)) => {}
-                Err(error) => failed = error,
+                Err(_) if matches!(last_error, NoLeader::Standbys | NoLeader::NoTimeline(_)) => {}
+                Err(error) => last_error = error,
             }
             if leaders.is_empty() {
                 querying.push(query_after_pause(host, Some(POLL_INTERVAL)));
                 if is_repeated {
-                    report(&failed);
+                    report(&last_error);
                 }
             }
         }
         leaders.sort_by_key(|found| found.identity.timeline);
-        let leader = leaders.pop().ok_or(failed)?;
+        let leader = leaders.pop().ok_or(last_error)?;
         // With a single host name, a major upgrade may change the system identifier.
         if self.has_several_hosts() {
             let system = leader.identity.system;
@@ -427,13 +427,13 @@ impl Hosts {
 }
 
 /// Polls one server until it leads, reusing one connection for as long as that works.
-async fn await_promotion(options: PgConnectOptions, after: i64) {
+async fn await_promotion(options: PgConnectOptions, min_timeline: i64) {
     loop {
         if let Ok(Ok(mut connection)) =
             timeout(RESPONSE_TIMEOUT, postgres_url::connect(&options)).await
         {
             while let Ok(identity) = query_identity(&mut connection, true).await {
-                if identity.is_some_and(|identity| identity.timeline >= after) {
+                if identity.is_some_and(|identity| identity.timeline >= min_timeline) {
                     return;
                 }
                 sleep(POLL_INTERVAL).await;

@@ -191,8 +191,8 @@ impl Watch {
                     let Some(claim) = self.claim.take() else {
                         continue;
                     };
-                    let given = timeout(RESPONSE_TIMEOUT, claim.unlock_database(&mut connection)).await;
-                    if !matches!(given, Ok(Ok(()))) {
+                    let unlocked = timeout(RESPONSE_TIMEOUT, claim.unlock_database(&mut connection)).await;
+                    if !matches!(unlocked, Ok(Ok(()))) {
                         return WatchEnd::LeaderLost;
                     }
                 }
@@ -245,9 +245,9 @@ impl Watch {
         recorder: &mut TimelineRecorder,
     ) -> Result<(), sqlx::Error> {
         let (failover, pool_size) = (self.hosts.failover(), self.leader_state.pool_size());
-        let checked = warnings::check(connection, failover, pool_size).await?;
-        let recorded = recorder.update(connection, &checked).await;
-        self.leader_state.warn(checked);
+        let report = warnings::check(connection, failover, pool_size).await?;
+        let recorded = recorder.update(connection, &report).await;
+        self.leader_state.warn(report);
         recorded
     }
 
@@ -319,10 +319,10 @@ impl Watch {
                 let known_state = is_new.then_some((&*acknowledged, &engine_context));
                 let confirmed = confirm(&options, marker, identity, &hosts, known_state).await;
                 match &confirmed {
-                    Ok(is_held) => {
+                    Ok(is_hold_active) => {
                         leader_state
                             .found_promoted
-                            .fetch_or(*is_held, Ordering::SeqCst);
+                            .fetch_or(*is_hold_active, Ordering::SeqCst);
                         hosts.record_use(identity);
                     }
                     Err(reason) if reason == EMPTY_DATABASE => {
@@ -454,12 +454,12 @@ async fn confirm(
             _ => error_message(error),
         },
     )?;
-    let mut is_held = false;
+    let mut is_hold_active = false;
     if let Some((acknowledged, engine_context)) = known_state {
         let checked = acknowledged.check(&mut connection, hosts.failover(), engine_context);
         checked.await.map_err(|error| error.to_string())?;
         let checked = asynchronous::check(&mut connection, identity, engine_context);
-        is_held = checked.await.map_err(|error| error.to_string())?;
+        is_hold_active = checked.await.map_err(|error| error.to_string())?;
     }
     if !mutant::active(Mutant::SkipBarrier) {
         pin(&mut connection, hosts.needs_standby())
@@ -485,7 +485,7 @@ async fn confirm(
         drives.keep_only(&numbers.collect());
     }
     connection.close().await.map_err(error_message)?;
-    Ok(is_held)
+    Ok(is_hold_active)
 }
 
 fn error_message(error: sqlx::Error) -> String {

@@ -50,14 +50,14 @@ pub(super) fn narrow(
         kept_restrictions,
         has_tag_conditions: has_tag_conditions(old) || has_tag_conditions(new),
     };
-    merge.keys();
-    merge.entities();
-    merge.relations();
-    merge.documents();
-    merge.providers();
+    merge.narrow_access_keys();
+    merge.narrow_entities();
+    merge.narrow_relations();
+    merge.narrow_identity_policies();
+    merge.narrow_providers();
     merge.add_kept_policies();
-    merge.buckets();
-    merge.former_names();
+    merge.narrow_buckets();
+    merge.revoke_former_names();
 }
 
 struct Merge<'a> {
@@ -77,7 +77,7 @@ impl Merge<'_> {
 
     /// Removes the access keys that were deleted since the backup, and carries later restrictions
     /// over to the others.
-    fn keys(&mut self) {
+    fn narrow_access_keys(&mut self) {
         let old = self.old;
         for (id, key) in old.rows(KEYS).iter().filter(|it| !it.1.is_root_key()) {
             // A key that was recreated with the same id has a different secret.
@@ -100,7 +100,7 @@ impl Merge<'_> {
 
     /// Removes the IAM entities that were deleted since the backup, and gives the others their
     /// later names.
-    fn entities(&mut self) {
+    fn narrow_entities(&mut self) {
         let old = self.old;
         for (id, entity) in old.rows(ENTITIES) {
             let name = entity_name(old, &id[0]);
@@ -144,7 +144,7 @@ impl Merge<'_> {
 
     /// Removes the group memberships, policy attachments and inline policies that were removed
     /// since the backup, or whose user, group, role or policy was removed.
-    fn relations(&mut self) {
+    fn narrow_relations(&mut self) {
         let old = self.old;
         for table in [MEMBERS, ATTACHMENTS, INLINE, DOCUMENTS] {
             for (key, row) in old.rows(table) {
@@ -211,7 +211,7 @@ impl Merge<'_> {
     }
 
     /// Narrows the inline and managed policies.
-    fn documents(&mut self) {
+    fn narrow_identity_policies(&mut self) {
         for (key, mut row) in self.restored.rows(INLINE).clone() {
             let subject = format!(
                 "the policy {} of {}",
@@ -238,11 +238,11 @@ impl Merge<'_> {
             {
                 // A policy needs at least one statement. The placeholder allows only an action that
                 // every caller may use anyway.
-                let nothing =
+                let placeholder =
                     json!({"Effect": "Allow", "Action": "sts:GetCallerIdentity", "Resource": "*"});
                 row.set(
                     "document",
-                    document.unwrap_or_else(|| statements::document(&[nothing])),
+                    document.unwrap_or_else(|| statements::document(&[placeholder])),
                 );
             }
         }
@@ -250,7 +250,7 @@ impl Merge<'_> {
 
     /// Gives each OIDC provider its later settings, with only the audiences and group policies that
     /// both states have.
-    fn providers(&mut self) {
+    fn narrow_providers(&mut self) {
         for (id, mut row) in self.restored.rows(ENTITIES).clone() {
             if row.text("kind") != "oidc-provider" {
                 continue;
@@ -349,7 +349,7 @@ impl Merge<'_> {
     }
 
     /// Narrows the policy and settings of each bucket that exists in both states.
-    fn buckets(&mut self) {
+    fn narrow_buckets(&mut self) {
         let old = self.old;
         for (id, bucket) in old.rows(BUCKETS) {
             if !has_bucket(self.new, id, bucket) {
@@ -390,7 +390,7 @@ impl Merge<'_> {
 
     /// Removes from bucket policies the grants to the former names of users and roles that stay
     /// deleted or renamed. This includes the policies of buckets that the restore brings back.
-    fn former_names(&mut self) {
+    fn revoke_former_names(&mut self) {
         for (id, entity) in self.old.rows(ENTITIES) {
             let (kind, name) = (entity.text("kind"), entity.text("folded_name"));
             let present = self.restored.rows(ENTITIES).get(id);
@@ -464,14 +464,16 @@ fn bucket_changes(
     if has_acls(old) && !has_acls(later) {
         changes.push((OWNERSHIP, None, "keeps its ACLs disabled"));
     }
-    let [a, b] = [old, later].map(|it| it.block().map_or(PublicAccessBlock::ALL, |it| it.in_force));
+    let [old_block, later_block] =
+        [old, later].map(|it| it.block().map_or(PublicAccessBlock::ALL, |it| it.in_force));
     let block = PublicAccessBlock {
-        block_public_acls: a.block_public_acls || b.block_public_acls,
-        ignore_public_acls: a.ignore_public_acls || b.ignore_public_acls,
-        block_public_policy: a.block_public_policy || b.block_public_policy,
-        restrict_public_buckets: a.restrict_public_buckets || b.restrict_public_buckets,
+        block_public_acls: old_block.block_public_acls || later_block.block_public_acls,
+        ignore_public_acls: old_block.ignore_public_acls || later_block.ignore_public_acls,
+        block_public_policy: old_block.block_public_policy || later_block.block_public_policy,
+        restrict_public_buckets: old_block.restrict_public_buckets
+            || later_block.restrict_public_buckets,
     };
-    if block != a {
+    if block != old_block {
         let stored = (block != PublicAccessBlock::ALL).then(|| json!(block).to_string());
         changes.push((BLOCK, stored, "keeps its public access block"));
     }
@@ -494,8 +496,9 @@ pub(super) fn unverified_access(
         let rows = restored.rows(table).iter();
         rows.filter(move |it| newer.is_none_or(|newer| !newer.rows(table).contains_key(it.0)))
     };
-    let keys = rows_not_in_newer(KEYS).filter(|it| it.1.is_enabled_key() && !it.1.is_root_key());
-    let mut lines = BTreeSet::from_iter(keys.map(|it| key_name(restored, it.1)));
+    let enabled_keys =
+        rows_not_in_newer(KEYS).filter(|it| it.1.is_enabled_key() && !it.1.is_root_key());
+    let mut lines = BTreeSet::from_iter(enabled_keys.map(|it| key_name(restored, it.1)));
     for (id, entity) in rows_not_in_newer(ENTITIES) {
         if ["role", "oidc-provider"].contains(&entity.text("kind")) {
             lines.insert(entity_name(restored, &id[0]));

@@ -92,10 +92,12 @@ pub(super) struct ObjectComparison {
 impl ObjectComparison {
     pub(super) fn describe_unencrypted(&self, old: &AccessState) -> Vec<String> {
         let mut lines = Vec::new();
-        for (id, (keys, others)) in &self.unencrypted {
+        for (id, (keys, unnamed_count)) in &self.unencrypted {
             let bucket = bucket_name(old, *id);
             lines.extend(keys.iter().map(|key| format!("object {key:?} in {bucket}")));
-            lines.extend((*others > 0).then(|| format!("more objects in {bucket}: {others}")));
+            lines.extend(
+                (*unnamed_count > 0).then(|| format!("more objects in {bucket}: {unnamed_count}")),
+            );
         }
         lines
     }
@@ -104,7 +106,7 @@ impl ObjectComparison {
         &self,
         old: &AccessState,
         kept_restrictions: &mut BTreeSet<String>,
-        open: &mut BTreeSet<String>,
+        unverified: &mut BTreeSet<String>,
     ) {
         for ((id, kind), count) in &self.narrowed {
             let bucket = bucket_name(old, *id);
@@ -113,7 +115,7 @@ impl ObjectComparison {
             ));
         }
         for (id, kind) in &self.unknown {
-            open.insert(format!(
+            unverified.insert(format!(
                 "objects in {}, by their {kind}",
                 bucket_name(old, *id)
             ));
@@ -127,14 +129,14 @@ pub(super) async fn compare(
     (backup, old): (&Source, &AccessState),
     (newer, new): (&Source, &AccessState),
 ) -> Result<ObjectComparison, RestoreError> {
-    let (tests, mut outcome) = (object_tag_tests([old, new]), ObjectComparison::default());
+    let (tag_tests, mut outcome) = (object_tag_tests([old, new]), ObjectComparison::default());
     let buckets = old
         .rows(BUCKETS)
         .iter()
         .filter(|it| has_bucket(new, it.0, it.1));
     let buckets = BTreeSet::from_iter(buckets.map(|it| it.1.number("bucket_id")));
     let mut narrowed_buckets = buckets.clone();
-    narrowed_buckets.retain(|it| !tests.is_empty() || old.shared_buckets.contains(it));
+    narrowed_buckets.retain(|it| !tag_tests.is_empty() || old.shared_buckets.contains(it));
     let deleted = old.shared_buckets.difference(&buckets);
     outcome.unknown.extend(deleted.map(|it| (*it, ACLS)));
     if buckets.is_empty() {
@@ -147,28 +149,28 @@ pub(super) async fn compare(
          CREATE TABLE later (uid, bucket_id, key, sequence, is_marker, protection); CREATE TABLE changes (uid, protection); \
          CREATE TABLE encrypted (bucket_id, key, sequence, is_current, attributes)",
     )?;
-    let pass = VersionScan {
+    let scan = VersionScan {
         spool,
         buckets,
         narrowed_buckets,
         has_encrypted: false,
-        tests,
+        tests: tag_tests,
         outcome,
         step: VersionScan::store_later,
         result: Ok(()),
     };
-    let mut pass = newer.versions(pass).await?;
-    if pass.result.is_ok() && (pass.has_encrypted || !pass.narrowed_buckets.is_empty()) {
+    let mut scan = newer.versions(scan).await?;
+    if scan.result.is_ok() && (scan.has_encrypted || !scan.narrowed_buckets.is_empty()) {
         let sql = "CREATE INDEX by_uid ON later (uid); CREATE INDEX by_key ON later (bucket_id, key, sequence); \
                    CREATE INDEX encrypted_by_key ON encrypted (bucket_id, key, sequence)";
-        pass.spool.execute_batch(sql)?;
-        pass.step = VersionScan::check;
-        pass = backup.versions(pass).await?;
+        scan.spool.execute_batch(sql)?;
+        scan.step = VersionScan::check;
+        scan = backup.versions(scan).await?;
     }
-    pass.result?;
+    scan.result?;
     Ok(ObjectComparison {
-        changes: Some(Changes(Mutex::new(pass.spool))),
-        ..pass.outcome
+        changes: Some(Changes(Mutex::new(scan.spool))),
+        ..scan.outcome
     })
 }
 
@@ -250,10 +252,10 @@ impl VersionScan {
         let parse = |text: &str| serde_json::from_str::<Attributes>(text).unwrap_or_default();
         let old = version.text("attributes");
         if later.is_some_and(|it| it != old && loses_encryption(&parse(old), &parse(&it))) {
-            let (keys, others) = self.outcome.unencrypted.entry(bucket).or_default();
+            let (keys, unnamed_count) = self.outcome.unencrypted.entry(bucket).or_default();
             match keys.len() < MAX_NAMED_KEYS {
                 true => keys.push(String::from_utf8_lossy(key).into_owned()),
-                false => *others += 1,
+                false => *unnamed_count += 1,
             }
         }
         Ok(())
@@ -270,7 +272,7 @@ impl VersionScan {
             .query_row(params![version.bytes("uid")], |it| it.get(0))
             .optional()?;
         let is_removed = own.is_none();
-        let mut protections = Vec::from_iter(own);
+        let mut acls_and_tags = Vec::from_iter(own);
         if is_removed || version.number("is_current") == 1 {
             let sql = "SELECT protection FROM later WHERE bucket_id = ? AND key = ? AND is_marker = 0 \
                        ORDER BY sequence DESC LIMIT 1";
@@ -278,9 +280,9 @@ impl VersionScan {
             let mut statement = self.spool.prepare_cached(sql)?;
             let newest: Option<String> =
                 statement.query_row(key_params, |it| it.get(0)).optional()?;
-            protections.extend(newest);
+            acls_and_tags.extend(newest);
         }
-        Ok((protections, is_removed))
+        Ok((acls_and_tags, is_removed))
     }
 
     /// Whether a delete marker hides the version's key in the newer state.
@@ -302,21 +304,21 @@ impl VersionScan {
         if text.is_empty() && self.tests.is_empty() {
             return Ok(());
         }
-        let (protections, is_removed) = self.later(version)?;
+        let (later_acls_and_tags, is_removed) = self.later(version)?;
         let is_deleted =
             is_removed || version.number("is_current") == 1 && self.is_hidden(version)?;
-        if !is_deleted && protections.iter().all(|it| it == text) {
+        if !is_deleted && later_acls_and_tags.iter().all(|it| it == text) {
             return Ok(());
         }
         let old = AclAndTags::parse(text);
         let mut restored = old.clone();
-        for later in protections.iter().map(|it| AclAndTags::parse(it)) {
+        for later in later_acls_and_tags.iter().map(|it| AclAndTags::parse(it)) {
             if restored.is_shared() {
                 restored.access = common_access(restored.access.as_ref(), later.access.as_ref());
             }
             restored.tags = self.tests.common(&restored.tags, &later.tags);
         }
-        let subjects = |by_acl: bool, by_tags: bool| {
+        let report_keys = |by_acl: bool, by_tags: bool| {
             let kinds = [by_acl.then_some(ACLS), by_tags.then_some("tags")];
             kinds.into_iter().flatten().map(move |it| (bucket, it))
         };
@@ -324,9 +326,9 @@ impl VersionScan {
             let is_tagged = self.tests.is_any_tested(&restored.tags);
             self.outcome
                 .unknown
-                .extend(subjects(restored.is_shared(), is_tagged));
+                .extend(report_keys(restored.is_shared(), is_tagged));
         }
-        for subject in subjects(restored.access != old.access, restored.tags != old.tags) {
+        for subject in report_keys(restored.access != old.access, restored.tags != old.tags) {
             *self.outcome.narrowed.entry(subject).or_default() += 1;
         }
         if restored != old {

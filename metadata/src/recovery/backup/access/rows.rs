@@ -82,8 +82,8 @@ impl Revocations {
             && let page = changes.take_page()?
             && !page.is_empty()
         {
-            for (uid, protection) in page {
-                set_acl_and_tags(&mut database, Cell::Bytes(uid), &protection).await?;
+            for (uid, acl_and_tags) in page {
+                set_acl_and_tags(&mut database, Cell::Bytes(uid), &acl_and_tags).await?;
             }
         }
         Ok(())
@@ -94,18 +94,20 @@ impl Revocations {
 async fn set_acl_and_tags(
     database: &mut Target<'_>,
     uid: Cell,
-    protection: &AclAndTags,
+    acl_and_tags: &AclAndTags,
 ) -> sqlx::Result<()> {
     let sql = format!(
         "SELECT {} FROM versions WHERE uid = $1",
         CHECKSUMMED_COLUMNS.join(", ")
     );
     let mut checksummed_json = None;
-    let seal = &mut |cells| {
-        checksummed_json =
-            with_protection(&Row::of_columns(&CHECKSUMMED_COLUMNS, cells), protection)
+    let update_attributes = &mut |cells| {
+        checksummed_json = attributes_with_acl_and_tags(
+            &Row::of_columns(&CHECKSUMMED_COLUMNS, cells),
+            acl_and_tags,
+        )
     };
-    each_row(database, sql, std::slice::from_ref(&uid), seal).await?;
+    each_row(database, sql, std::slice::from_ref(&uid), update_attributes).await?;
     if let Some(checksummed_json) = checksummed_json {
         let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1".to_owned();
         each_row(database, sql, &[uid, text(checksummed_json)], &mut drop).await?;
@@ -129,7 +131,7 @@ const CHECKSUMMED_COLUMNS: [&str; 10] = [
 
 /// Returns the stored attributes with the ACL and tags replaced. Returns `None` for a damaged row,
 /// which must stay unreadable.
-fn with_protection(row: &Row, protection: &AclAndTags) -> Option<String> {
+fn attributes_with_acl_and_tags(row: &Row, acl_and_tags: &AclAndTags) -> Option<String> {
     let number = |column| row.number(column).cast_unsigned();
     let columns = Columns {
         uid: &Uuid::from_slice(row.bytes("uid")).ok()?,
@@ -145,19 +147,19 @@ fn with_protection(row: &Row, protection: &AclAndTags) -> Option<String> {
     };
     let stored = Some(row.text("attributes")).filter(|it| columns.matches_checksum(it))?;
     let attributes = Attributes {
-        access: protection.access.clone(),
-        tags: protection.tags.clone(),
+        access: acl_and_tags.access.clone(),
+        tags: acl_and_tags.tags.clone(),
         ..serde_json::from_str(stored).ok()?
     };
     row_check::checksummed_json(&columns, &attributes).ok()
 }
 
-/// Runs a statement, and passes each row to `take` as it arrives.
+/// Runs a statement, and passes each row to `on_row` as it arrives.
 pub(in crate::recovery::backup) async fn each_row(
     database: &mut Target<'_>,
     sql: String,
     values: &[Cell],
-    take: &mut (dyn FnMut(Vec<Cell>) + Send),
+    on_row: &mut (dyn FnMut(Vec<Cell>) + Send),
 ) -> sqlx::Result<()> {
     let sql = AssertSqlSafe(sql);
     match database {
@@ -165,7 +167,7 @@ pub(in crate::recovery::backup) async fn each_row(
             let mut rows = sqlx::query_with(sql, arguments(values)?).fetch(&mut **connection);
             while let Some(row) = rows.try_next().await? {
                 let cells = (0..row.len()).map(|at| of_sqlite(&row, at));
-                take(cells.collect::<Result<_, _>>()?);
+                on_row(cells.collect::<Result<_, _>>()?);
             }
         }
         Target::Postgres(connection) => {
@@ -181,7 +183,7 @@ pub(in crate::recovery::backup) async fn each_row(
             let mut rows = query.fetch(&mut **connection);
             while let Some(row) = rows.try_next().await? {
                 let cells = (0..row.len()).map(|at| of_postgres(&row, at));
-                take(cells.collect::<Result<_, _>>()?);
+                on_row(cells.collect::<Result<_, _>>()?);
             }
         }
     }

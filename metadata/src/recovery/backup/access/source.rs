@@ -95,7 +95,7 @@ impl Source {
     /// Passes all versions to `sink`, one at a time.
     pub(super) async fn versions<S: VersionSink>(&self, mut sink: S) -> Result<S, RestoreError> {
         let sql = format!("SELECT {} FROM versions", VERSION_COLUMNS.join(", "));
-        let take = &mut |cells| sink.take(&Row::of_columns(&VERSION_COLUMNS, cells));
+        let on_row = &mut |cells| sink.take(&Row::of_columns(&VERSION_COLUMNS, cells));
         match self {
             Self::Image(file) => {
                 let file = rewound(file)?;
@@ -104,12 +104,12 @@ impl Source {
             }
             Self::Sqlite(path) => {
                 let mut connection = open_sqlite(path).await?;
-                each_row(&mut Target::Sqlite(&mut connection), sql, &[], take).await?;
+                each_row(&mut Target::Sqlite(&mut connection), sql, &[], on_row).await?;
                 connection.close().await?;
             }
             Self::Postgres(options) => {
                 let mut connection = open_postgres(options).await?;
-                each_row(&mut Target::Postgres(&mut connection), sql, &[], take).await?;
+                each_row(&mut Target::Postgres(&mut connection), sql, &[], on_row).await?;
                 connection.close().await?;
             }
         }
@@ -138,14 +138,14 @@ fn rewound(mut file: &File) -> io::Result<File> {
 }
 
 async fn open_sqlite(path: &Path) -> sqlx::Result<SqliteConnection> {
-    let mut log = path.as_os_str().to_owned();
-    log.push("-wal");
+    let mut wal_path = path.as_os_str().to_owned();
+    wal_path.push("-wal");
     // Without a WAL file, no process has the database open. Open it as immutable, because even a
     // reader would create that file.
     let options = SqliteConnectOptions::new()
         .filename(path)
         .read_only(true)
-        .immutable(!Path::new(&log).exists());
+        .immutable(!Path::new(&wal_path).exists());
     options.disable_statement_logging().connect().await
 }
 

@@ -196,15 +196,15 @@ impl AccessState {
         }
         if schema.with_derived().contains(&"journal_queue") {
             let sql = "SELECT began_ms FROM journal_queue WHERE old_row IS NULL AND new_row IS NULL LIMIT 1";
-            let found = &mut |_| state.has_truncation = true;
-            each_row(&mut database, sql.to_owned(), &[], found).await?;
+            let set_truncation = &mut |_| state.has_truncation = true;
+            each_row(&mut database, sql.to_owned(), &[], set_truncation).await?;
             let sql = "SELECT MAX(stamp) FROM journal_regions";
-            let journalled = &mut |cells: Vec<Cell>| {
+            let set_taken_ms = &mut |cells: Vec<Cell>| {
                 if let [Cell::Integer(stamp)] = cells[..] {
                     state.taken_ms = stamp.cast_unsigned();
                 }
             };
-            each_row(&mut database, sql.to_owned(), &[], journalled).await?;
+            each_row(&mut database, sql.to_owned(), &[], set_taken_ms).await?;
         }
         Ok(state)
     }
@@ -304,10 +304,10 @@ impl AccessState {
     /// which the database was rolled back.
     pub(super) fn descends_from(&self, old: &Self) -> bool {
         let restored_ms = self.meta(RESTORED_ROW).parse::<u64>();
-        let continues = self.position().0 == old.position().0
+        let has_same_history = self.position().0 == old.position().0
             || self.has_backup_record(old)
             || restored_ms.is_ok_and(|it| it >= old.taken_ms);
-        continues && !self.has_recorded_loss(Cause::Drill, old)
+        has_same_history && !self.has_recorded_loss(Cause::Drill, old)
     }
 
     /// Whether the database has recorded a loss of rows with this `cause` since `old` was taken.

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wider_pattern_network_or_period_leaves_the_narrower_one() {
+    fn conditions_intersect_to_the_narrower_pattern_network_or_date() {
         for (operator, narrow, wide, is_within) in [
             ("IpAddress", "10.1.0.0/16", "10.0.0.0/8", true),
             ("IpAddressIfExists", "10.1.2.3", "10.1.2.0/24", true),

@@ -106,18 +106,19 @@ impl JournalManager {
     /// is needed.
     pub(super) fn finish_hand_over(&mut self) -> bool {
         let has_surplus = self.holders().len() > self.holders_wanted();
-        let Some(slow) = self.slow.leaving.take().filter(|_| has_surplus) else {
+        let Some(leaving_drive) = self.slow.leaving.take().filter(|_| has_surplus) else {
             return false;
         };
         let now = Instant::now();
-        self.slow.delays.remove(&slow);
-        self.slow.departures.insert(slow, now);
+        self.slow.delays.remove(&leaving_drive);
+        self.slow.departures.insert(leaving_drive, now);
         // Treat a slow drive as failed, because writing the new term's notice to it would delay
         // commits. A draining drive still gets the notice, since the quorum may need that drive.
-        if !self.config.size.draining.contains(&slow) {
-            self.failed.record_failure(slow, FAILED_DRIVE_BACKOFF, now);
+        if !self.config.size.draining.contains(&leaving_drive) {
+            self.failed
+                .record_failure(leaving_drive, FAILED_DRIVE_BACKOFF, now);
         }
-        self.segments.remove(&slow).is_some()
+        self.segments.remove(&leaving_drive).is_some()
     }
 }
 

@@ -77,15 +77,15 @@ impl JournalManager {
 
     /// Writes a new image to all holders, so that the earlier records can be deleted.
     pub(super) async fn rebase(&mut self) {
-        let stale: Vec<DriveId> = self
+        let with_records: Vec<DriveId> = self
             .segments
             .iter()
             .filter(|(_, open_segment)| open_segment.has_records)
             .map(|(drive, _)| *drive)
             .collect();
-        let counted = self.holders().len();
-        self.open_segments(&stale).await;
-        if self.holders().len() < counted {
+        let holders_before = self.holders().len();
+        self.open_segments(&with_records).await;
+        if self.holders().len() < holders_before {
             self.new_term().await;
         }
         let holders = self.holders();
@@ -128,12 +128,12 @@ impl JournalManager {
         let Some(mut image_task) = self.image_task.take() else {
             return false;
         };
-        let done = match tokio::time::timeout(limit, &mut image_task.task).await {
+        let image = match tokio::time::timeout(limit, &mut image_task.task).await {
             Err(_) => {
                 self.image_task = Some(image_task);
                 return false;
             }
-            Ok(Ok(Ok(done))) => done,
+            Ok(Ok(Ok(image))) => image,
             Ok(Ok(Err(error))) => {
                 return self.image_failed(&error.to_string(), image_task.adds_holders);
             }
@@ -141,18 +141,18 @@ impl JournalManager {
                 return self.image_failed(&error.to_string(), image_task.adds_holders);
             }
         };
-        self.image_bytes = done.bytes;
+        self.image_bytes = image.bytes;
         self.image_ms = Some(image_task.begun_ms);
-        let mut changed = false;
-        for drive in &done.on {
+        let mut needs_new_term = false;
+        for drive in &image.on {
             let Some(open_segment) = self.segments.get_mut(drive) else {
                 continue;
             };
-            changed |= !open_segment.has_image;
+            needs_new_term |= !open_segment.has_image;
             open_segment.has_image = true;
             self.failed.forget(*drive);
             // All records since the start of the image are in this segment.
-            let keep = [done.name.clone(), open_segment.name.clone()];
+            let keep = [image.name.clone(), open_segment.name.clone()];
             if let Some(file_store) = self.file_store(*drive) {
                 // Files that can't be removed now are removed after the next image.
                 let cleanup = disk_io(move || remove_obsolete_files(&*file_store, &keep)).await;
@@ -171,11 +171,11 @@ impl JournalManager {
                     drive,
                     &io::Error::other("writing a metadata image to it failed"),
                 );
-                changed = true;
+                needs_new_term = true;
             }
-            changed |= self.finish_hand_over();
+            needs_new_term |= self.finish_hand_over();
         }
-        changed
+        needs_new_term
     }
 
     /// Aborts the running image, because the database must be closed. The drives that were joining
@@ -192,11 +192,11 @@ impl JournalManager {
     }
 
     fn joining_drives(&self) -> Vec<DriveId> {
-        let without = self
+        let joining = self
             .segments
             .iter()
             .filter(|(_, open_segment)| !open_segment.has_image);
-        without.map(|(drive, _)| *drive).collect()
+        joining.map(|(drive, _)| *drive).collect()
     }
 
     /// Drops the joining drives after their image has failed. Returns whether there were any. A new
@@ -207,14 +207,14 @@ impl JournalManager {
         if !adds_holders {
             return false;
         }
-        let without = self.joining_drives();
-        for drive in &without {
+        let joining = self.joining_drives();
+        for drive in &joining {
             // Back off from this drive, or a caller that waits for holders would retry it forever.
             self.segments.remove(drive);
             self.failed
                 .record_failure(*drive, FAILED_DRIVE_BACKOFF, Instant::now());
         }
-        !without.is_empty()
+        !joining.is_empty()
     }
 }
 

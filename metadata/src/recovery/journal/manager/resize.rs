@@ -61,11 +61,11 @@ impl JournalManager {
     /// Returns the members that lack the term's notice and were not declared lost. See
     /// [`crate::recovery::journal::JournalStatus::missing`].
     pub(super) fn missing(&self) -> Vec<DriveId> {
-        let unknown = self
+        let not_notified = self
             .file_stores
             .iter()
             .filter(|it| !self.notified_drives.contains(&it.drive()));
-        let failed = unknown
+        let failed = not_notified
             .filter(|it| self.postponed.is_none() || !it.is_writable())
             .map(|it| it.drive());
         failed

@@ -158,18 +158,18 @@ impl JournalManager {
         self.image_ms = survey
             .newest_image_ms(epoch)
             .filter(|_| !holders.is_empty());
-        let allowed = is_current.and_then(|()| self.check_start_quorum(&writable));
-        if let Err(reason) = allowed.and_then(|()| self.check_holders_confirm(&survey)) {
+        let may_begin = is_current.and_then(|()| self.check_start_quorum(&writable));
+        if let Err(reason) = may_begin.and_then(|()| self.check_holders_confirm(&survey)) {
             if self.postponed.as_ref().is_none_or(|it| it.reason != reason) {
                 tracing::error!(reason, "the store is read-only");
             }
-            let has_unread = writable.iter().any(|it| survey.unlisted.contains(it));
+            let has_unlisted_drive = writable.iter().any(|it| survey.unlisted.contains(it));
             self.postponed = Some(PostponedStart {
                 reason,
                 is_outdated,
                 holders,
                 last_attempt_drives: [writable, self.lost.clone()],
-                retry_at: has_unread.then(|| Instant::now() + RETRY_PAUSE),
+                retry_at: has_unlisted_drive.then(|| Instant::now() + RETRY_PAUSE),
             });
             self.publish_status();
             return Ok(());
@@ -281,7 +281,7 @@ impl JournalManager {
     fn check_database(&self, survey: &Survey, starts: u64) -> Result<(), String> {
         let (database_epoch, (drives_epoch, _)) = (self.position.epoch, survey.newest());
         if drives_epoch > database_epoch {
-            return Err(superseded(database_epoch, drives_epoch));
+            return Err(predates_restore_message(database_epoch, drives_epoch));
         }
         if survey.lineage(&self.position, starts) != Lineage::Current
             || survey.may_miss_later_start(database_epoch, starts)
@@ -320,7 +320,7 @@ impl JournalManager {
     }
 }
 
-fn superseded(database_epoch: u64, drives_epoch: u64) -> String {
+fn predates_restore_message(database_epoch: u64, drives_epoch: u64) -> String {
     format!(
         "this metadata database is at epoch {database_epoch}, but the drives are at epoch {drives_epoch}: it \
          predates a restore. Put the restored database back. Only if that is lost, connect all \

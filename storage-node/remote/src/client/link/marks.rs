@@ -72,7 +72,9 @@ impl MarkStore for NodeMarks {
     async fn read_all(&self, drives: Vec<DriveId>) -> ReadMarks {
         let nodes = self.by_node(drives.clone(), |drive| *drive).into_iter();
         let reads: Vec<_> = nodes
-            .map(|(link, own)| send_batch::<(DriveId, Option<Mark>)>(link, "read", own))
+            .map(|(link, node_drives)| {
+                send_batch::<(DriveId, Option<Mark>)>(link, "read", node_drives)
+            })
             .collect();
         let found = join_all(reads).await.into_iter().flatten();
         let mut marks: ReadMarks = found.map(|(drive, mark)| (drive, Ok(mark))).collect();
@@ -86,7 +88,7 @@ impl MarkStore for NodeMarks {
     async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId> {
         let nodes = self.by_node(changes, |change| change.drive).into_iter();
         let writes: Vec<_> = nodes
-            .map(|(link, own)| send_batch(link, "advance", own))
+            .map(|(link, node_changes)| send_batch(link, "advance", node_changes))
             .collect();
         join_all(writes).await.concat()
     }

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn one_waiter_inherits_a_claim_that_is_not_renewed() {
+    fn an_expired_or_ended_claim_passes_to_one_waiter() {
         let start = Instant::now();
         let (mut index, at) = (index(start), |ms| start + Duration::from_millis(ms));
         assert_eq!(find(&mut index, 1, 10, at(0)), BlockState::Claimed);
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_go_when_released_idle_or_short_of_space() {
+    fn chunks_are_removed_when_released_idle_or_short_of_space() {
         let start = Instant::now();
         let mut index = index(start);
         store(&mut index, 1, start);

@@ -34,19 +34,19 @@ pub(super) fn of(request: &IamRequest, entity: Option<&EntityView>) -> Vec<Diffe
         IamRequest::CreateRole { settings, .. } | IamRequest::UpdateRole { settings, .. } => {
             let (old, new) = (json!(entity.map(|it| &it.role)), json!(settings));
             // A role setting that the request omits keeps its value.
-            let mut found = fields(&old, &new);
+            let mut found = differing_fields(&old, &new);
             found.retain(|it| !new[&it.setting].is_null());
             found
         }
         IamRequest::PutOidcProvider { settings } => {
-            fields(&json!(entity.map(|it| &it.provider)), &json!(settings))
+            differing_fields(&json!(entity.map(|it| &it.provider)), &json!(settings))
         }
         _ => Vec::new(),
     }
 }
 
 /// Returns the fields in which two JSON objects differ.
-fn fields(old: &Value, new: &Value) -> Vec<Difference> {
+fn differing_fields(old: &Value, new: &Value) -> Vec<Difference> {
     let objects = [old, new].into_iter().filter_map(Value::as_object);
     let keys = std::collections::BTreeSet::from_iter(objects.flat_map(|it| it.keys()));
     let differences = keys.into_iter().map(|key| {

@@ -60,7 +60,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         let what = describe(note);
         if cluster.iam.is_none() {
             let reason = "it is no longer in the file, and whether it still exists could not be read; apply the file with a key that may list it";
-            plan.leave(what, reason);
+            plan.leave_unchanged(what, reason);
             continue;
         }
         let Some(entity) = cluster.entity(note).filter(|it| seen.insert(&it.id)) else {
@@ -74,12 +74,12 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             _ => {
                 let reason =
                     format!("{KEEPS_RIGHTS}; delete it with `holdfast admin iam {kind} delete`");
-                plan.leave(what, reason);
+                plan.leave_unchanged(what, reason);
                 continue;
             }
         };
-        let is_same = |it: &&String| cluster.entity(it).is_some_and(|it| it.id == entity.id);
-        let notes = cluster.applied.keys().filter(is_same);
+        let is_same_entity = |it: &&String| cluster.entity(it).is_some_and(|it| it.id == entity.id);
+        let notes = cluster.applied.keys().filter(is_same_entity);
         let mut origins = Vec::from_iter(notes.flat_map(|it| origins(cluster, it)));
         origins.dedup();
         let has_same_name = |it| Path::new(it).file_name() == Path::new(&file.path).file_name();
@@ -88,7 +88,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             let reason = format!(
                 "it was applied from {other}, and keeps its rights; prune it with that file, or delete it with `holdfast admin iam {kind} delete`"
             );
-            plan.leave(what, reason);
+            plan.leave_unchanged(what, reason);
             continue;
         }
         // The entity was also applied from another path, or has been recreated with another id. The
@@ -102,10 +102,11 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         let needs_yes = has_other_origin || is_last_of_kind;
         if !options.prune || (needs_yes && !options.override_manual) {
             let yes = if needs_yes { " --yes" } else { "" };
-            let also = other.map_or_else(String::new, |it| format!(", and {it} has applied it"));
-            plan.leave(
+            let other_file_clause =
+                other.map_or_else(String::new, |it| format!(", and {it} has applied it"));
+            plan.leave_unchanged(
                 what,
-                format!("{KEEPS_RIGHTS}{also}; delete it with --prune{yes}"),
+                format!("{KEEPS_RIGHTS}{other_file_clause}; delete it with --prune{yes}"),
             );
             continue;
         }
