@@ -4,7 +4,7 @@
 //! The API is JSON under `/admin/v1`. Each request is signed with SigV4 for the service
 //! `holdfast-admin`, so an S3 signature is not valid here, and vice versa. The signature is checked
 //! before the route is looked up, so a client without a key can't learn which routes exist. The
-//! routes that need no signature, `/healthz`, `/readyz` and `/metrics`, are in `open`.
+//! routes that need no signature, `/healthz`, `/readyz` and `/metrics`, are in `http::open`.
 //!
 //! To add a route, add a row to `endpoints!` in `holdfast-admin-api`, and a name to `handlers!` in
 //! the file of its topic here.

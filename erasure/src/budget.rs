@@ -16,9 +16,9 @@
 //! by evicting a request of the sharer with the most waiting requests.
 //!
 //! **The bound.** The blocks that requests hold never exceed the budget, unless a single request
-//! needs more. Such a request runs alone. Not counted are the buffers of a body's stream, blocks
-//! that a fragment store retains after accepting them, and the block that is being sent to a
-//! client.
+//! needs more. Such a request runs alone. `Share::resize` does not wait, and may exceed the budget
+//! too. Not counted are the buffers of a body's stream, blocks that a fragment store retains after
+//! accepting them, and the block that is being sent to a client.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-/// Shares are counted in pages, which are much smaller than a typical block.
+/// Shares are counted in units of this size, which is much smaller than a typical block.
 const UNIT_BYTES: u64 = 4096;
 
 /// Maximum wait for a share. It is shorter than clients' timeouts, so that they receive "slow down"
@@ -59,7 +59,7 @@ const RESERVE_DIVISOR: u64 = 8;
 /// higher limit would only raise the memory use.
 const MAX_PLENTY_BYTES: u64 = 128 << 20;
 
-/// The memory budget is used up and the queue for it is too long. Try again later.
+/// The memory budget is used up, and the request can't wait for it any longer. Try again later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many requests at once: the memory budget of {budget_bytes} bytes is in use")]
 pub struct Busy {

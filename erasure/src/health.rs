@@ -178,11 +178,11 @@ impl DriveHealth {
     fn make_suspect(&mut self) {
         let now = Instant::now();
         if self.suspect_until.is_some_and(|until| now < until) {
-            return; // One event, seen by many requests.
+            return;
         }
         self.suspect_until = Some(now + self.next);
         self.next = SUSPECT_BACKOFF.after(self.next);
-        self.late = LATE_LIMIT - 1; // When the time is over, one more is enough.
+        self.late = LATE_LIMIT - 1;
     }
 }
 

@@ -133,7 +133,8 @@ impl<'a> WipeCheck<'a> {
         Ok(false)
     }
 
-    /// Whether the page has a version that is imported, or that a client has replaced or deleted here.
+    /// Whether the page has a version from before the last pass that is imported. One that a client
+    /// has replaced or deleted here counts too, unless the source may be another bucket.
     fn has_known_version(&self, page: &Page) -> bool {
         page.keys.values().any(|(listed, state)| {
             listed

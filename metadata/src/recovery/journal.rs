@@ -126,7 +126,7 @@ impl Position {
         }
     }
 
-    /// Returns the text under which the metadata stores the group and mark. The epoch is stored
+    /// Returns the group and mark as the value that the metadata stores. The epoch is stored
     /// separately.
     pub(crate) fn text(&self) -> String {
         format!("{} {}", self.group, self.mark.simple())

@@ -159,7 +159,8 @@ fn check_identity(
     Err(Absent::faulty(format!("foreign: {location} {mismatch}")))
 }
 
-/// Removes unpublished files from the staging folder, and makes published files durable.
+/// Removes unpublished files from the staging folder, except the index's checkpoints, and makes
+/// published files durable.
 fn clean_up(tree: &Tree) -> Result<(), Failure> {
     for folder in [STAGING, FRAGMENTS, SEGMENTS] {
         tree.ensure_folder(folder)?;

@@ -24,7 +24,7 @@ impl Run {
                     .front()
                     .is_some_and(|front| self.row(front.stripe) == row)
             {
-                return Err(unavailable); // In a later stripe: not before what comes first is out.
+                return Err(unavailable); // Only the stripe of the next block fails the read.
             }
         }
         Ok(())
@@ -104,7 +104,7 @@ impl Run {
                 return Ok(());
             }
             let Some(other) = self.best_unrequested_fragment(row) else {
-                return Ok(()); // Those that are late will do: there are enough of them.
+                return Ok(()); // Enough late blocks may still arrive.
             };
             self.request(other, &rows);
         }
