@@ -71,17 +71,6 @@ impl ParitySampler {
         (sampler, receiver)
     }
 
-    /// Returns whether a blob is in this cycle's sample.
-    fn is_sampled(&self, blob: &BlobId) -> bool {
-        let mut bytes = *blob.as_bytes();
-        // The last bytes of the id decide whether a blob is sampled. Mix the salt into them, so
-        // that each cycle samples other blobs.
-        let rotation = usize::from(self.salt) % 4;
-        bytes[12..].rotate_left(rotation);
-        bytes[12] ^= self.salt;
-        self.share.has(&BlobId::from_bytes(bytes))
-    }
-
     async fn next_page(&mut self) -> Result<Progress, WorkError> {
         let walk = self.walk.get_or_insert(PlacementWalk::from_start());
         let Some(page) = self.metadata.next_placements(walk, PAGE).await? else {
@@ -95,7 +84,7 @@ impl ParitySampler {
             .placed
             .into_iter()
             .filter(|placed| placed.len > 0 && placed.placement.layout.m() > 0)
-            .filter(|placed| self.is_sampled(&placed.blob))
+            .filter(|placed| is_sampled(self.share, self.salt, &placed.blob))
             .collect();
         self.sampled.reverse();
         Ok(Progress::Busy)
@@ -176,6 +165,16 @@ const PAGE: usize = 500;
 /// Minimum pause between two cycles.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
+/// Returns whether a blob is in the sample of the cycle that has this salt.
+fn is_sampled(share: Share, salt: u8, blob: &BlobId) -> bool {
+    let mut bytes = *blob.as_bytes();
+    // The last bytes of the id decide whether a blob is sampled. Mix the salt into them, so that
+    // each cycle samples other blobs.
+    bytes[12..].rotate_left(usize::from(salt) % 4);
+    bytes[12] ^= salt;
+    share.has(&BlobId::from_bytes(bytes))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -223,19 +222,17 @@ mod tests {
     #[test]
     fn each_cycle_has_another_sample() {
         let blobs: Vec<BlobId> = (0..10_000).map(|_| BlobId::generate()).collect();
-        let share = Share::PERCENT;
-        let chosen = |salt: u8| {
-            let rotated = move |blob: &&BlobId| {
-                let mut bytes = *blob.as_bytes();
-                bytes[12..].rotate_left(usize::from(salt) % 4);
-                bytes[12] ^= salt;
-                share.has(&BlobId::from_bytes(bytes))
-            };
-            blobs.iter().filter(rotated).count()
+        let sample = |salt: u8| {
+            let sampled = blobs
+                .iter()
+                .filter(|it| is_sampled(Share::PERCENT, salt, it));
+            Vec::from_iter(sampled)
         };
         for salt in [0, 1, 2, 3, 4, 77] {
-            let count = chosen(salt);
-            assert!((40..180).contains(&count), "{salt}: {count}");
+            let (this, next) = (sample(salt), sample(salt + 1));
+            assert!((40..180).contains(&this.len()), "{salt}: {}", this.len());
+            let repeated = this.iter().filter(|it| next.contains(it)).count();
+            assert!(repeated < 20, "{salt}: {repeated}");
         }
     }
 }
