@@ -288,7 +288,7 @@ impl Tls {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
-            .field("kept", &self.reloadable)
+            .field("reloadable", &self.reloadable)
             .finish_non_exhaustive()
     }
 }
@@ -353,7 +353,7 @@ impl ResolvesServerCert for ReloadablePair {
 
 impl fmt::Debug for ReloadablePair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Kept")
+        f.debug_struct("ReloadablePair")
             .field("files", &self.files)
             .finish_non_exhaustive()
     }

@@ -40,7 +40,7 @@ pub(crate) async fn begin_backup(
             .min_by_key(|known| known.expires_ms);
         match oldest {
             Some(oldest) => delete_record(tx, &oldest.id).await?,
-            None => return Err(MetadataError::Exists("backup a thousand times")),
+            None => return Err(MetadataError::Exists("maximum number of backups")),
         };
     }
     tx.execute(

@@ -80,7 +80,7 @@ pub struct Manifests {
 impl Manifest {
     /// Serializes the manifest with its header and checksum.
     fn encode(&self) -> Vec<u8> {
-        let json = serde_json::to_string(self).expect("a slip is plain data");
+        let json = serde_json::to_string(self).expect("a manifest is plain data");
         let body = format!("{MAGIC}\nversion {VERSION}\n{json}\n");
         let sum = checksum(&[body.as_bytes()]);
         format!("{body}checksum {sum:016x}\n").into_bytes()

@@ -97,7 +97,8 @@ impl Record {
     /// Encodes the record for the journal file with the id `segment`, at `offset`, padded to a
     /// page.
     pub(super) fn encode(&self, segment: &Uuid, offset: u64) -> Vec<u8> {
-        let len = u32::try_from(self.changes.len()).expect("its maker bounds it");
+        let len =
+            u32::try_from(self.changes.len()).expect("the writer limits the size of a record");
         let total_len = HEAD_LEN + self.changes.len() + SUM_LEN;
         let mut bytes = Vec::with_capacity(total_len.next_multiple_of(PAGE));
         bytes.extend_from_slice(MAGIC);

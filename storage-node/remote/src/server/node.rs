@@ -58,6 +58,16 @@ pub enum NodeError {
         /// The cluster that the node's other drives belong to.
         cluster: ClusterId,
     },
+    /// Another cluster has requested to format a folder.
+    #[error(
+        "this node belongs to cluster {cluster}, so it can't add a drive to cluster {requester}: use a node without drives"
+    )]
+    OtherRequester {
+        /// The cluster that sent the request.
+        requester: ClusterId,
+        /// The cluster that the node's drives belong to.
+        cluster: ClusterId,
+    },
     /// The folder is not configured, or is already a drive.
     #[error("{0} is not an unused drive folder of this node")]
     NotNewFolder(String),
@@ -227,10 +237,9 @@ impl Node {
             }) = self.opened()
                 && node_cluster != cluster
             {
-                return Err(NodeError::OtherCluster {
-                    folder: folder.clone(),
-                    found: node_cluster,
-                    cluster,
+                return Err(NodeError::OtherRequester {
+                    requester: cluster,
+                    cluster: node_cluster,
                 });
             }
             let previous_drive = self.drive_in(folder);
