@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_identity::AccountId;
 use holdfast_macros::boxed;
 
 use super::queries;
 use crate::buckets::settings::SetBucketSetting;
 use crate::command::CreateBucket;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, run_query};
+use crate::handle::{Metadata, run_query};
 use crate::identity::NewBucketAccess;
 use crate::model::{Bucket, BucketId};
 
@@ -106,35 +105,6 @@ impl Metadata {
             value,
         })
         .await
-    }
-
-    /// Returns the buckets whose names begin with `prefix` and follow `after`, in byte order.
-    #[boxed]
-    pub async fn buckets(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Vec<Bucket>> {
-        run_query!(
-            self.reader,
-            queries::buckets(None, prefix, after, limit.min(MAX_ROWS))
-        )
-    }
-
-    /// Like `buckets`, for the buckets of one account.
-    #[boxed]
-    pub async fn buckets_of(
-        &self,
-        owner: AccountId,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Vec<Bucket>> {
-        run_query!(
-            self.reader,
-            queries::buckets(Some(owner), prefix, after, limit.min(MAX_ROWS))
-        )
     }
 }
 

@@ -5,6 +5,7 @@ use holdfast_metadata_macros::query;
 
 use crate::buckets::commands::{bucket_columns, by_id, by_name, read};
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Tx, values};
 
@@ -14,8 +15,30 @@ pub(crate) async fn bucket(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     read(&row.ok_or(MetadataError::NoSuchBucket)?)
 }
 
-/// Returns the buckets after `after` whose names start with `prefix`, in byte order.
-pub(crate) async fn buckets(
+/// Returns the buckets whose names begin with `prefix` and follow `after`, in byte order.
+#[query]
+pub async fn buckets(
+    tx: &mut Tx<'_>,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<Bucket>> {
+    bucket_page(tx, None, prefix, after, limit).await
+}
+
+/// Like `buckets`, for the buckets of one account.
+#[query]
+pub async fn buckets_of(
+    tx: &mut Tx<'_>,
+    owner: AccountId,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<Bucket>> {
+    bucket_page(tx, Some(owner), prefix, after, limit).await
+}
+
+async fn bucket_page(
     tx: &mut Tx<'_>,
     owner: Option<AccountId>,
     prefix: &str,
@@ -35,7 +58,7 @@ pub(crate) async fn buckets(
             values![
                 prefix,
                 after.unwrap_or_default(),
-                limit,
+                limit.min(MAX_ROWS),
                 owner.as_deref(),
                 &first
             ],

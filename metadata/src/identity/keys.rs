@@ -92,6 +92,13 @@ pub(crate) async fn find_row(tx: &mut Tx<'_>, access_key: &str) -> Result<Option
     row.as_ref().map(read_with_secret).transpose()
 }
 
+/// The access key of this name, of any account or user, even if disabled or expired. To
+/// authenticate a request, use `request_context`.
+#[query(lookup)]
+pub async fn key(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<AccessKey>> {
+    Ok(find_row(tx, access_key).await?.map(|row| row.key))
+}
+
 /// Returns the keys whose secret is encrypted under another master key than `master_key`. If
 /// `with_plain` is set, also returns those whose secret is not encrypted.
 pub(crate) async fn not_sealed_by(
@@ -121,6 +128,12 @@ pub(crate) async fn rows(tx: &mut Tx<'_>) -> Result<Vec<KeyRow>> {
         .fetch(select_keys!("ORDER BY access_key"), values![])
         .await?;
     rows.iter().map(read_with_secret).collect()
+}
+
+/// All access keys of all accounts and users, by name.
+#[query]
+pub async fn keys(tx: &mut Tx<'_>) -> Result<Vec<AccessKey>> {
+    Ok(rows(tx).await?.into_iter().map(|row| row.key).collect())
 }
 
 /// All keys of a user, or with `None` all root keys of the account, by key id.

@@ -10,13 +10,11 @@ use crate::command::Published;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
 use crate::imports::jobs;
-use crate::imports::seen::Relabel;
-use crate::imports::{ImportPhase, Pass, SourceState};
+use crate::imports::{ImportPhase, Pass};
 use crate::links::routes;
-use crate::model::{Bucket, BucketId, Version};
+use crate::model::{Bucket, BucketId};
 use crate::objects::foreign::insert::InsertForeign;
 use crate::objects::foreign::{Foreign, ForeignWrite};
-use crate::objects::lookup::versions;
 
 /// Imports.
 impl Metadata {
@@ -39,30 +37,6 @@ impl Metadata {
             routes::refuse_if_confined(bucket)?;
         }
         run_query!(self.reader, jobs::check_importable(bucket))
-    }
-
-    /// All versions of a key. Unlike [`Self::import_states`], it also works after the import has
-    /// finished.
-    #[boxed]
-    pub async fn versions_of_key(&self, bucket: BucketId, key: &[u8]) -> Result<Vec<Version>> {
-        run_query!(self.reader, versions::all_newer(bucket, key, 0))
-    }
-
-    /// Gives an imported version the tags and the lock of `wanted`. Also records `at_source` as the
-    /// version's last seen state at the source.
-    #[boxed]
-    pub async fn relabel_imported(
-        &self,
-        local: &Version,
-        wanted: SourceState,
-        at_source: SourceState,
-    ) -> Result<()> {
-        self.run(Relabel {
-            own: local.clone(),
-            wanted,
-            at_source,
-        })
-        .await
     }
 
     /// Starts a copy pass over the source, which applies an operator's decisions about conflicting

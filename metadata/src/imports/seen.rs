@@ -12,13 +12,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use serde::{Deserialize, Serialize};
 
 use super::{at_finish, overrides, place};
 use crate::buckets;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::links::mirror;
 use crate::model::{
@@ -228,106 +227,96 @@ pub async fn add_unlisted_import_keys(
     Ok(())
 }
 
-/// Replaces the tags and the lock of the imported version `own` with those of `wanted`, unless they
-/// have changed since `own` was read. `at_source` is recorded as the version's state at the source.
-/// This causes no event.
-pub(crate) struct Relabel {
-    pub(crate) own: Version,
-    pub(crate) wanted: SourceState,
-    pub(crate) at_source: SourceState,
+/// Gives an imported version the tags and the lock of `wanted`, unless they have changed since
+/// `local` was read. Also records `at_source` as the version's last seen state at the source. This
+/// causes no event.
+#[command(keeps_settings)]
+pub async fn relabel_imported(
+    tx: &mut Tx<'_>,
+    local: &Version,
+    wanted: SourceState,
+    at_source: SourceState,
+) -> Result<()> {
+    let (bucket, key) = (&lock_importing(tx, local.bucket).await?, &local.key);
+    let head = write::lock_key(tx, bucket.id, key).await?;
+    let own = versions::of_uid(tx, &local.uid).await?;
+    let own = own
+        .filter(|it| it.lock == local.lock && it.attributes.tags == local.attributes.tags)
+        .ok_or(MetadataError::SourceChanged)?;
+    super::earlier_tags::remember(tx, &own, &at_source).await?;
+    let target = WriteTarget { bucket, key, head };
+    set_lock(tx, &target, local, wanted.lock).await?;
+    let policies = Policies::fetch(tx).await?;
+    let edit = Edit::SourceTags(&wanted.tags, &policies);
+    KeyChange::apply(tx, target, Kind::Update(&own, edit)).await?;
+    if own.is_current {
+        notify_mirror(tx, bucket, local, &at_source).await?;
+    } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
+        // For a noncurrent version that no client has changed, only update an existing record.
+        // A new record would imply that clients have seen the version, and would end a conflict
+        // without an operator's choice.
+        return refresh(tx, &target, &own.version_id, &at_source).await;
+    }
+    tx.execute(
+        UPSERT,
+        values![bucket.id.0, key, &own.version_id.0, &json(&at_source)?],
+    )
+    .await
+    .map(drop)
 }
 
-#[boxed]
-impl Apply for Relabel {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (bucket, key) = (&lock_importing(tx, self.own.bucket).await?, &self.own.key);
-        let head = write::lock_key(tx, bucket.id, key).await?;
-        let own = versions::of_uid(tx, &self.own.uid).await?;
-        let own = own
-            .filter(|it| it.lock == self.own.lock && it.attributes.tags == self.own.attributes.tags)
-            .ok_or(MetadataError::SourceChanged)?;
-        super::earlier_tags::remember(tx, &own, &self.at_source).await?;
-        let target = WriteTarget { bucket, key, head };
-        self.set_lock(tx, &target).await?;
-        let policies = Policies::fetch(tx).await?;
-        let edit = Edit::SourceTags(&self.wanted.tags, &policies);
-        KeyChange::apply(tx, target, Kind::Update(&own, edit)).await?;
-        if own.is_current {
-            self.notify_mirror(tx, bucket).await?;
-        } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
-            // For a noncurrent version that no client has changed, only update an existing record.
-            // A new record would imply that clients have seen the version, and would end a conflict
-            // without an operator's choice.
-            return refresh(tx, &target, &own.version_id, &self.at_source).await;
-        }
-        tx.execute(
-            UPSERT,
-            values![bucket.id.0, key, &own.version_id.0, &json(&self.at_source)?],
-        )
-        .await
-        .map(drop)
-    }
+async fn notify_mirror(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    local: &Version,
+    at_source: &SourceState,
+) -> Result<()> {
+    let version = Foreign {
+        version_id: local.version_id.clone(),
+        last_modified_ms: local.last_modified_ms,
+        etag: local.etag.clone(),
+        arrival: Arrival::Import(ImportPosition::default()),
+    };
+    let mut content = Content::default();
+    content.attributes.tags.clone_from(&at_source.tags);
+    mirror::note_imported(tx, bucket, &local.key, &version, &content, at_source.lock).await
 }
 
-impl Relabel {
-    async fn notify_mirror(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
-        let version = Foreign {
-            version_id: self.own.version_id.clone(),
-            last_modified_ms: self.own.last_modified_ms,
-            etag: self.own.etag.clone(),
-            arrival: Arrival::Import(ImportPosition::default()),
-        };
-        let mut content = Content::default();
-        content.attributes.tags.clone_from(&self.at_source.tags);
-        mirror::note_imported(
-            tx,
-            bucket,
-            &self.own.key,
-            &version,
-            &content,
-            self.at_source.lock,
-        )
-        .await
+async fn set_lock(
+    tx: &mut Tx<'_>,
+    target: &WriteTarget<'_>,
+    local: &Version,
+    wanted: LockState,
+) -> Result<()> {
+    let (uid, before) = (&local.uid, SourceState::from(local).lock);
+    if !wanted.is_empty() && target.bucket.object_lock == BucketLock::Off {
+        return Err(MetadataError::NoObjectLock);
     }
-
-    async fn set_lock(&self, tx: &mut Tx<'_>, target: &WriteTarget<'_>) -> Result<()> {
-        let (uid, before, wanted) = (
-            &self.own.uid,
-            SourceState::from(&self.own).lock,
-            self.wanted.lock,
-        );
-        if !wanted.is_empty() && target.bucket.object_lock == BucketLock::Off {
-            return Err(MetadataError::NoObjectLock);
-        }
-        if wanted.legal_hold != before.legal_hold {
-            let edit = LockEdit::LegalHold(wanted.legal_hold == Some(true));
-            KeyChange::apply(tx, *target, Kind::SourceLock(uid, edit)).await?;
-        }
-        let compliance_until_ms = |lock: LockState| {
-            lock.retention
-                .filter(|it| it.mode == RetentionMode::Compliance)
-                .map(|it| it.until_ms)
-        };
-        let retention = if compliance_until_ms(before) <= Some(tx.now_ms()) {
-            let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
-            tx.execute(sql, values![target.bucket.id.0, target.key, uid])
-                .await?;
-            place::defer_compliance(tx, target, uid, wanted)
-                .await?
-                .retention
-        } else if compliance_until_ms(wanted) >= compliance_until_ms(before) {
-            wanted.retention
-        } else {
-            return Err(MetadataError::conflict(
-                "a client has set COMPLIANCE retention here, which can't be shortened",
-            ));
-        };
-        let edit = LockEdit::Retention(retention);
-        KeyChange::apply(tx, *target, Kind::SourceLock(uid, edit)).await
+    if wanted.legal_hold != before.legal_hold {
+        let edit = LockEdit::LegalHold(wanted.legal_hold == Some(true));
+        KeyChange::apply(tx, *target, Kind::SourceLock(uid, edit)).await?;
     }
+    let compliance_until_ms = |lock: LockState| {
+        lock.retention
+            .filter(|it| it.mode == RetentionMode::Compliance)
+            .map(|it| it.until_ms)
+    };
+    let retention = if compliance_until_ms(before) <= Some(tx.now_ms()) {
+        let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
+        tx.execute(sql, values![target.bucket.id.0, target.key, uid])
+            .await?;
+        place::defer_compliance(tx, target, uid, wanted)
+            .await?
+            .retention
+    } else if compliance_until_ms(wanted) >= compliance_until_ms(before) {
+        wanted.retention
+    } else {
+        return Err(MetadataError::conflict(
+            "a client has set COMPLIANCE retention here, which can't be shortened",
+        ));
+    };
+    let edit = LockEdit::Retention(retention);
+    KeyChange::apply(tx, *target, Kind::SourceLock(uid, edit)).await
 }
 
 /// Returns the bucket's settings as of the last time that the source and this store agreed.

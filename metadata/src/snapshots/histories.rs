@@ -9,7 +9,7 @@
 //! Lock order: the bucket's lock, then this row. Object writes never lock this row.
 
 use holdfast_macros::boxed;
-
+use holdfast_metadata_macros::query;
 use holdfast_model::history::settings::check_lock_end;
 
 use super::{
@@ -19,6 +19,7 @@ use crate::buckets;
 use crate::buckets::mode::{BucketMode, Capability, HistoryMode};
 use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Row, Tx, values};
 
@@ -301,9 +302,25 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     )))
 }
 
+/// The state of a bucket's history, which is the default if it has none.
+#[query]
+pub async fn history(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<History> {
+    let found = states(tx, Some(bucket.name.as_str()), "", 1).await?.pop();
+    Ok(found.unwrap_or_else(|| History {
+        bucket: bucket.name.clone(),
+        ..History::default()
+    }))
+}
+
+/// The buckets with history whose names follow `after`.
+#[query]
+pub async fn histories(tx: &mut Tx<'_>, after: &str, limit: usize) -> Result<Vec<History>> {
+    states(tx, None, after, limit.min(MAX_ROWS)).await
+}
+
 /// Returns the history states of the buckets whose names follow `after`, or only of the bucket
 /// `only`. Omits buckets that have only safe points.
-pub(crate) async fn states(
+async fn states(
     tx: &mut Tx<'_>,
     only: Option<&str>,
     after: &str,

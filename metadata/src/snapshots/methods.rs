@@ -14,13 +14,12 @@ use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, run_query};
+use crate::handle::{Metadata, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::cuts::{self, ConfirmCuts, Cut};
-use crate::snapshots::histories::{self, EnableHistory, SetHistory};
+use crate::snapshots::histories::{EnableHistory, SetHistory};
 use crate::snapshots::{
-    DiffCursor, History, HistoryError, HistorySettings, KeptVersions, NewSnapshot, SnapshotName,
-    prune, take,
+    DiffCursor, HistoryError, HistorySettings, KeptVersions, NewSnapshot, SnapshotName, prune, take,
 };
 
 /// How long to wait for running writes. The database terminates a transaction that is idle for 30
@@ -177,29 +176,6 @@ impl Metadata {
             })
             .await?;
         self.confirm_cuts(Vec::from_iter(window_start_cut)).await
-    }
-
-    /// The state of a bucket's history, which is the default if it has none.
-    #[boxed]
-    pub async fn history(&self, bucket: &Bucket) -> Result<History> {
-        let found = run_query!(
-            self.reader,
-            histories::states(Some(bucket.name.as_str()), "", 1)
-        )?
-        .pop();
-        Ok(found.unwrap_or_else(|| History {
-            bucket: bucket.name.clone(),
-            ..History::default()
-        }))
-    }
-
-    /// The buckets with history whose names follow `after`.
-    #[boxed]
-    pub async fn histories(&self, after: &str, limit: usize) -> Result<Vec<History>> {
-        run_query!(
-            self.reader,
-            histories::states(None, after, limit.min(MAX_ROWS))
-        )
     }
 }
 

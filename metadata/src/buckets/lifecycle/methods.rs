@@ -10,13 +10,11 @@ use uuid::Uuid;
 
 use crate::buckets::lifecycle::commands::apply_rules::{ApplyToUpload, ApplyToVersion};
 use crate::buckets::lifecycle::commands::rules::{SETTING, set_lifecycle};
-use crate::buckets::lifecycle::commands::walk::WalkLifecycle;
 use crate::buckets::lifecycle::{
-    DueLifecycle, LifecycleChange, LifecycleDay, LifecycleOutcome, LifecycleRules,
-    LifecycleSubject, LifecycleWalk,
+    DueLifecycle, LifecycleChange, LifecycleDay, LifecycleOutcome, LifecycleRules, LifecycleSubject,
 };
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
+use crate::handle::{Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::objects::versions::dating::rules_of;
 
@@ -83,16 +81,6 @@ impl Metadata {
                 .await
             }
         }
-    }
-
-    /// Sets the due times of one page of versions or uploads that are older than their bucket's
-    /// rules. Returns `None` when no walk is pending.
-    #[boxed]
-    pub async fn walk_lifecycle(&self, limit: usize) -> Result<Option<LifecycleWalk>> {
-        self.run(WalkLifecycle {
-            limit: limit.clamp(1, MAX_ROWS),
-        })
-        .await
     }
 }
 

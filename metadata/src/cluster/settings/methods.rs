@@ -10,9 +10,9 @@ use super::queries;
 use crate::cluster::drives::registration::{number_drives, upsert_drives};
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_command, run_query};
+use crate::identity::IamChange;
 use crate::identity::keys::root_key::set_root_key;
 use crate::identity::writes::change_iam;
-use crate::identity::{IamChange, keys};
 use crate::model::{AccessKey, Policy};
 use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
 
@@ -52,21 +52,6 @@ impl Metadata {
         let is_set = run_command!(self, set_root_key(key, may_revive, secrets))?;
         *self.inner.secrets.replaced_roots.write() = None;
         Ok(is_set)
-    }
-
-    /// The access key of this name, of any account or user, even if disabled or expired. To
-    /// authenticate a request, use `request_context`.
-    #[boxed]
-    pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
-        let row = run_query!(self.reader(Lookup), keys::find_row(access_key))?;
-        Ok(row.map(|row| row.key))
-    }
-
-    /// All access keys of all accounts and users, by name.
-    #[boxed]
-    pub async fn keys(&self) -> Result<Vec<AccessKey>> {
-        let rows = run_query!(self.reader, keys::rows())?;
-        Ok(rows.into_iter().map(|row| row.key).collect())
     }
 
     /// Removes an access key.

@@ -336,6 +336,17 @@ pub(crate) async fn all_newer(
         .collect()
 }
 
+/// All versions of a key. Unlike [`crate::Metadata::import_states`], it also works after an
+/// import has finished.
+#[query]
+pub async fn versions_of_key(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+) -> Result<Vec<Version>> {
+    all_newer(tx, bucket, key, 0).await
+}
+
 fn read_part(row: &Row) -> Result<ObjectPart> {
     Ok(ObjectPart {
         part_number: row.small(0)?,

@@ -160,23 +160,26 @@ pub async fn abandon_move(tx: &mut Tx<'_>, blob: BlobId, generation: Generation)
     strays::expire_generation(tx, &blob, &region, generation).await
 }
 
-#[boxed]
-impl Apply for SettleLayoutChecks {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let now_ms = tx.now_ms();
-        let done = self.done.iter().map(|check| layout_checks::remove(*check));
-        let postponed = self.postponed.iter().map(|(check, delay_ms)| {
-            layout_checks::postpone(*check, now_ms.saturating_add(*delay_ms))
-        });
-        let writes: Vec<_> = done.chain(postponed).collect();
-        if !writes.is_empty() {
-            tx.run_sequentially(&writes).await?;
-        }
-        Ok(())
+/// Completes or postpones layout checks.
+///
+/// # Errors
+/// `Unavailable`, `Database`. The checks then stay due.
+#[command(keeps_settings)]
+pub async fn settle_layout_checks(tx: &mut Tx<'_>, settle: SettleLayoutChecks) -> Result<()> {
+    let now_ms = tx.now_ms();
+    let done = settle
+        .done
+        .iter()
+        .map(|check| layout_checks::remove(*check));
+    let postponed = settle
+        .postponed
+        .iter()
+        .map(|(check, delay_ms)| layout_checks::postpone(*check, now_ms.saturating_add(*delay_ms)));
+    let writes: Vec<_> = done.chain(postponed).collect();
+    if !writes.is_empty() {
+        tx.run_sequentially(&writes).await?;
     }
+    Ok(())
 }
 
 /// Locks a live blob's row and returns its placement.

@@ -7,12 +7,10 @@
 
 use std::slice;
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use super::regions;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::placement::reencode::queries::{job_columns, read_job};
 use crate::placement::reencode::{JobKind, JobProgress, JobState, ReencodeJob, SaveJob};
@@ -140,54 +138,51 @@ pub async fn claim_reencode(
     row.as_ref().map(read_job).transpose()
 }
 
-#[boxed]
-impl Apply for SaveJob {
-    /// The job's current state in the holder's region, or `None` if another worker holds the lease.
-    type Outcome = Option<JobState>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<JobState>> {
-        let row = tx
-            .fetch_one(
-                "SELECT state FROM reencode_jobs WHERE job_number = $1 AND lease_holder = $2 \
-                 FOR UPDATE",
-                values![self.number, &self.holder],
-            )
-            .await?;
-        let Some(row) = row else {
-            let state = regions::save(tx, self).await?;
-            let state = state.as_deref().map(job_state).transpose()?;
-            return Ok(state.map(|state| self.in_own_region(state)));
-        };
-        // A job that spans several regions is ended by the next worker that polls for a job.
-        let is_job_finished = self.done && !regions::exist_for(tx, self.number).await?;
-        let now_ms = tx.now_ms();
-        let until_ms = tx.database_now_ms().await?.saturating_add(self.lease_ms);
-        let stored_state = job_state(&row.text(0)?)?;
-        // A job that was cancelled in the meantime stays cancelled, and gets its final counts.
-        let (state, ended_ms) = match stored_state {
-            JobState::Running | JobState::Paused if is_job_finished => {
-                (JobState::Done, Value::from(now_ms))
-            }
-            JobState::Running | JobState::Paused => (stored_state, Value::Number(None)),
-            JobState::Cancelled | JobState::Done => (stored_state, Value::from(now_ms)),
-        };
-        let progress = crate::engine::apply::json(&self.progress)?;
-        tx.execute(
-            "UPDATE reencode_jobs SET progress = $2, state = $3, is_open = $4, ended_ms = $5, \
-             lease_until_ms = $6, first_region_done = $7 WHERE job_number = $1",
-            values![
-                self.number,
-                &progress,
-                state.as_str(),
-                state.is_open(),
-                ended_ms,
-                until_ms,
-                self.done
-            ],
+/// Saves a job's progress and renews its lease. Returns the job's current state in the holder's
+/// region, or `None` if another worker holds the lease.
+#[command]
+pub async fn save_reencode(tx: &mut Tx<'_>, save: SaveJob) -> Result<Option<JobState>> {
+    let row = tx
+        .fetch_one(
+            "SELECT state FROM reencode_jobs WHERE job_number = $1 AND lease_holder = $2 \
+             FOR UPDATE",
+            values![save.number, &save.holder],
         )
         .await?;
-        Ok(Some(self.in_own_region(state)))
-    }
+    let Some(row) = row else {
+        let state = regions::save(tx, &save).await?;
+        let state = state.as_deref().map(job_state).transpose()?;
+        return Ok(state.map(|state| save.in_own_region(state)));
+    };
+    // A job that spans several regions is ended by the next worker that polls for a job.
+    let is_job_finished = save.done && !regions::exist_for(tx, save.number).await?;
+    let now_ms = tx.now_ms();
+    let until_ms = tx.database_now_ms().await?.saturating_add(save.lease_ms);
+    let stored_state = job_state(&row.text(0)?)?;
+    // A job that was cancelled in the meantime stays cancelled, and gets its final counts.
+    let (state, ended_ms) = match stored_state {
+        JobState::Running | JobState::Paused if is_job_finished => {
+            (JobState::Done, Value::from(now_ms))
+        }
+        JobState::Running | JobState::Paused => (stored_state, Value::Number(None)),
+        JobState::Cancelled | JobState::Done => (stored_state, Value::from(now_ms)),
+    };
+    let progress = crate::engine::apply::json(&save.progress)?;
+    tx.execute(
+        "UPDATE reencode_jobs SET progress = $2, state = $3, is_open = $4, ended_ms = $5, \
+         lease_until_ms = $6, first_region_done = $7 WHERE job_number = $1",
+        values![
+            save.number,
+            &progress,
+            state.as_str(),
+            state.is_open(),
+            ended_ms,
+            until_ms,
+            save.done
+        ],
+    )
+    .await?;
+    Ok(Some(save.in_own_region(state)))
 }
 
 impl SaveJob {

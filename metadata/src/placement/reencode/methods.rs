@@ -13,8 +13,8 @@ use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::owners;
 use crate::placement::reencode::{
-    BeginMove, BeginOutcome, BlobOwners, Cursor, JobState, LayoutCheck, SaveJob,
-    SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob, layout_checks,
+    BeginMove, BeginOutcome, BlobOwners, Cursor, LayoutCheck, SwitchOutcome, SwitchPlacement,
+    VisitedBlob, layout_checks,
 };
 
 /// Re-encode.
@@ -88,15 +88,6 @@ impl Metadata {
         .await
     }
 
-    /// Completes or postpones layout checks.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`. The checks then stay due.
-    #[boxed]
-    pub async fn settle_layout_checks(&self, settle: SettleLayoutChecks) -> Result<()> {
-        self.run(settle).await
-    }
-
     /// Reserves drives for a new generation of a blob, before anything is written to them.
     #[boxed]
     pub async fn begin_move(&self, begin: BeginMove) -> Result<BeginOutcome> {
@@ -116,12 +107,5 @@ impl Metadata {
             Err(MetadataError::SourceChanged) => Ok(SwitchOutcome::Not),
             outcome => outcome,
         }
-    }
-
-    /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if
-    /// another worker holds the lease.
-    #[boxed]
-    pub async fn save_reencode(&self, save: SaveJob) -> Result<Option<JobState>> {
-        self.run(save).await
     }
 }

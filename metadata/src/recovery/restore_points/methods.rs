@@ -3,13 +3,11 @@
 //! by a rollback, but that the journal on the drives still has. See
 //! [`crate::recovery::restore_points`].
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_macros::boxed;
 
 use crate::MetadataError;
-use crate::cluster::marks;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
@@ -34,18 +32,6 @@ impl Metadata {
             Engine::Sqlite(_) => None,
             Engine::Postgres(engine) => Some(engine.found_promoted()),
         }
-    }
-
-    /// Reads the hold from the database.
-    #[boxed]
-    pub async fn current_hold(&self) -> Result<Option<Hold>> {
-        Ok(run_query!(self.reader, marks::queries::epoch())?.and_then(|it| it.hold))
-    }
-
-    /// The points that are kept, oldest first.
-    #[boxed]
-    pub async fn restore_points(&self) -> Result<Vec<RestorePoint>> {
-        Ok(run_query!(self.reader, rows::read())?.kept())
     }
 
     /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The
@@ -81,12 +67,6 @@ impl Metadata {
             return Ok(stored.points);
         }
         run_command!(self, update(evidence))
-    }
-
-    /// Each region whose drives can't recover a point, with that point's name.
-    #[boxed]
-    pub async fn incomplete_restore_points(&self) -> Result<BTreeSet<(String, String)>> {
-        Ok(run_query!(self.reader, rows::read())?.incomplete)
     }
 
     /// Makes the state before a truncation a restore point, and stops all deletion.

@@ -18,13 +18,16 @@
 //! The second is the row `holds_writes` of `meta`. It makes gateways refuse writes while the
 //! operator may still return to a much newer state, which would discard those writes.
 
+use std::collections::BTreeSet;
+
 use holdfast_metadata_macros::{command, query};
 use uuid::Uuid;
 
 use super::ledger::{Break, DriveEvidence, Ledger};
-use super::{NewEpoch, RestorePoint, Truncation};
+use super::{Hold, NewEpoch, RestorePoint, Truncation};
 use crate::cleanup::horizon;
 use crate::cluster::marks::commands::{lock_epoch_if_current, set, set_reconcile_pending};
+use crate::cluster::marks::queries::epoch;
 use crate::engine::apply::json;
 use crate::error::Result;
 use crate::recovery::row_journal::{RegionJournal, state};
@@ -62,6 +65,24 @@ pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Ledger> {
     ledger.now_ms = tx.trusted_ms();
     ledger.lead_ms = tx.now_ms().saturating_sub(ledger.now_ms);
     Ok(ledger)
+}
+
+/// The points that are kept, oldest first.
+#[query]
+pub async fn restore_points(tx: &mut Tx<'_>) -> Result<Vec<RestorePoint>> {
+    Ok(read(tx).await?.kept())
+}
+
+/// Each region whose drives can't recover a point, with that point's name.
+#[query]
+pub async fn incomplete_restore_points(tx: &mut Tx<'_>) -> Result<BTreeSet<(String, String)>> {
+    Ok(read(tx).await?.incomplete)
+}
+
+/// Reads the hold from the database.
+#[query]
+pub async fn current_hold(tx: &mut Tx<'_>) -> Result<Option<Hold>> {
+    Ok(epoch(tx).await?.and_then(|it| it.hold))
 }
 
 /// Locks the ledger's row, creating it if necessary, and reads the ledger.

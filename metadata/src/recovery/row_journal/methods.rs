@@ -11,7 +11,7 @@ use crate::engine::{Extent, Reader};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
 use crate::recovery::row_journal::state::{self, trim_queue};
-use crate::recovery::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
+use crate::recovery::row_journal::{RecoveryPoint, RegionJournal};
 
 impl Metadata {
     /// The chains of all regions that have begun one. SQLite has none.
@@ -28,13 +28,6 @@ impl Metadata {
     pub async fn recovery_points(&self) -> Result<Vec<RecoveryPoint>> {
         let journals = self.region_journals().await?;
         Ok(journals.iter().map(RegionJournal::recovery_point).collect())
-    }
-
-    /// Records a stored segment as the last of its chain. Returns `false` if the chain or
-    /// PostgreSQL's leader has changed since the segment was read.
-    #[boxed]
-    pub async fn confirm_segment(&self, segment: Confirmation) -> Result<bool> {
-        self.run(segment).await
     }
 
     /// Deletes queued changes that all regions have stored. Returns whether more may be left.

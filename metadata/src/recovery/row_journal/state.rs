@@ -6,7 +6,6 @@
 //! start. A segment's *stamp* is a rising number that orders it in the chain. Triggers copy each
 //! changed row into a queue table, where it stays until every region has stored it.
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{QUEUE_LIMIT_ROWS, SegmentId, TRIM_LOCK};
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::recovery::image::Cell;
 use crate::sql::{Row, Tx, values};
@@ -287,7 +286,7 @@ pub(super) async fn begin_chain(
 }
 
 /// A segment that is on the drives, and not yet recorded in the database.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Confirmation {
     pub(super) parent_stamp: u64,
     /// The value of `server_run!` when the segment was read.
@@ -302,41 +301,38 @@ impl Confirmation {
     }
 }
 
-#[boxed]
-impl Apply for Confirmation {
-    /// Whether the segment became the last of its chain.
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let RegionJournal {
-            region,
-            stamp,
-            base,
-            snapshot,
-            progress,
-            ..
-        } = &self.next;
-        let progress = json(progress)?;
-        let sql = concat!(
-            "UPDATE journal_regions SET stamp = $3, base = $4, progress = $5, next_transaction = $6, running = $7, \
-             change_number = $8 WHERE region = $1 AND stamp = $2 AND $9 = ",
-            server_run!(),
-            " AND source = ",
-            source!()
-        );
-        let values = values![
-            region.as_str(),
-            self.parent_stamp,
-            *stamp,
-            *base,
-            &progress,
-            snapshot.next_transaction,
-            &snapshot.running,
-            snapshot.change_number,
-            &self.server
-        ];
-        Ok(tx.execute(sql, values).await? == 1)
-    }
+/// Records a stored segment as the last of its chain. Returns `false` if the chain or
+/// PostgreSQL's leader has changed since the segment was read.
+#[command]
+pub async fn confirm_segment(tx: &mut Tx<'_>, segment: Confirmation) -> Result<bool> {
+    let RegionJournal {
+        region,
+        stamp,
+        base,
+        snapshot,
+        progress,
+        ..
+    } = &segment.next;
+    let progress = json(progress)?;
+    let sql = concat!(
+        "UPDATE journal_regions SET stamp = $3, base = $4, progress = $5, next_transaction = $6, running = $7, \
+         change_number = $8 WHERE region = $1 AND stamp = $2 AND $9 = ",
+        server_run!(),
+        " AND source = ",
+        source!()
+    );
+    let values = values![
+        region.as_str(),
+        segment.parent_stamp,
+        *stamp,
+        *base,
+        &progress,
+        snapshot.next_transaction,
+        &snapshot.running,
+        snapshot.change_number,
+        &segment.server
+    ];
+    Ok(tx.execute(sql, values).await? == 1)
 }
 
 /// Deletes the queue rows that all regions have stored, and returns whether more may remain. First
