@@ -12,6 +12,7 @@ use holdfast_net::peers::{
     Peer, PeerCertificate, PeerFiles, PeerIdentity, PeerNameError, PeerRole,
     PeersConfig as PeerCredentials,
 };
+use holdfast_runtime::read_pem;
 use serde::Deserialize;
 
 use super::Config;
@@ -172,8 +173,8 @@ fn certified_peer(credentials: &PeerCredentials) -> anyhow::Result<Option<Peer>>
     let PeerCredentials::Tls(files) = credentials else {
         return Ok(None);
     };
-    let pem = std::fs::read_to_string(&files.cert)
-        .with_context(|| format!("can't read {}", files.cert.display()))?;
+    let pem =
+        read_pem(&files.cert).with_context(|| format!("can't read {}", files.cert.display()))?;
     let certificate =
         PeerCertificate::read_pem(&pem).with_context(|| files.cert.display().to_string())?;
     Ok(certificate.peer)

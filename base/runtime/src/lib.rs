@@ -11,6 +11,6 @@ mod token_bucket;
 
 pub use self::backoff::{Backoff, Cooldowns};
 pub use self::task_set::TaskSet;
-pub use self::text::{decode_text, read_pem, read_text};
+pub use self::text::{decode_pem, decode_text, read_pem, read_text};
 pub use self::time_left::time_left;
 pub use self::token_bucket::TokenBucket;

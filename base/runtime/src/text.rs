@@ -17,8 +17,12 @@ pub fn read_text(file: impl AsRef<Path>) -> io::Result<String> {
 /// # Errors
 /// If the file can't be read.
 pub fn read_pem(file: impl AsRef<Path>) -> io::Result<String> {
-    let bytes = std::fs::read(file)?;
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+    Ok(decode_pem(&std::fs::read(file)?))
+}
+
+/// Decodes the content of a PEM file, as [`read_pem`] does.
+pub fn decode_pem(bytes: &[u8]) -> String {
+    encoding_rs::UTF_8.decode(bytes).0.into_owned()
 }
 
 /// Decodes the content of a text file, without its byte order mark.

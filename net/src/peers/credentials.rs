@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_runtime::decode_pem;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
@@ -302,14 +303,14 @@ fn read_renewer(files: &PeerFiles, me: &Peer) -> Read<Option<Arc<Authority>>> {
         return Ok((None, [0; 32]));
     }
     let content = Zeroizing::new(read_file(&path)?);
-    let renewer = Authority::open(&String::from_utf8_lossy(&content));
+    let renewer = Authority::open(&content);
     let renewer = renewer.map_err(|error| PeerError::Authority {
         path,
         reason: error.to_string(),
     })?;
     Ok((
         Some(Arc::new(renewer)),
-        Sha256::digest(content.as_slice()).into(),
+        Sha256::digest(content.as_bytes()).into(),
     ))
 }
 
@@ -347,7 +348,7 @@ fn read_authorities(file: &Path) -> Read<Authorities> {
         path: file.to_owned(),
         reason,
     };
-    let found: Vec<_> = CertificateDer::pem_slice_iter(&content)
+    let found: Vec<_> = CertificateDer::pem_slice_iter(content.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|error| unusable(error.to_string()))?;
     let anchors = found
@@ -377,9 +378,8 @@ impl Revoked {
             return Ok((Self::default(), [0; 32]));
         };
         let content = read_file(file)?;
-        let text = String::from_utf8_lossy(&content);
         let mut revoked = HashSet::new();
-        for (number, line) in text.lines().enumerate() {
+        for (number, line) in content.lines().enumerate() {
             let entry = line.split('#').next().unwrap_or_default().trim();
             if entry.is_empty() {
                 continue;
@@ -410,8 +410,11 @@ pub fn revocable(entry: &str) -> Option<String> {
     is_serial.then_some(serial)
 }
 
-fn read_file(file: &Path) -> Result<Vec<u8>, PeerError> {
-    std::fs::read(file).map_err(|source| PeerError::Unreadable {
+/// Reads a PEM file or the revocation list. The comments of both may be in any encoding.
+fn read_file(file: &Path) -> Result<String, PeerError> {
+    // The renewer's file holds a private key.
+    let text = std::fs::read(file).map(|bytes| decode_pem(&Zeroizing::new(bytes)));
+    text.map_err(|source| PeerError::Unreadable {
         path: file.to_owned(),
         source,
     })

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_macros::boxed;
+use holdfast_runtime::{decode_text, read_pem};
 use http::request::Parts;
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};
@@ -81,7 +82,7 @@ impl PeerIdentity {
     pub fn of_folder(folder: &Path) -> Result<Self, PeerError> {
         let files = PeerFiles::in_folder(folder);
         let path = files.cert.clone();
-        let pem = match std::fs::read_to_string(&path) {
+        let pem = match read_pem(&path) {
             Ok(pem) => pem,
             Err(source) => return Err(PeerError::Unreadable { path, source }),
         };
@@ -314,7 +315,8 @@ impl fmt::Debug for SecretProof {
 
 impl LoadedSecrets {
     fn read(file: &Path, me: &Peer) -> Result<Self, PeerError> {
-        let text = std::fs::read_to_string(file).map_err(|source| PeerError::Unreadable {
+        let text = std::fs::read(file).and_then(|bytes| decode_text(&Zeroizing::new(bytes)));
+        let text = text.map_err(|source| PeerError::Unreadable {
             path: file.to_owned(),
             source,
         })?;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail, ensure};
 use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_net::Allowance;
-use holdfast_runtime::durable;
+use holdfast_runtime::{durable, read_text};
 use holdfast_s3_client::{Client, Credentials, Endpoint, HttpTransport, Key, Request};
 use http::Method;
 use serde_json::{Value, json};
@@ -69,13 +69,13 @@ impl Aliases {
         let file = folder
             .unwrap_or_else(|| std::env::home_dir().unwrap_or_default().join(".mc"))
             .join("config.json");
-        let config: Value = match std::fs::read(&file) {
+        let config: Value = match read_text(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 json!({"version": "10", "aliases": {}})
             }
-            bytes => {
-                let bytes = bytes.with_context(|| format!("can't read {}", file.display()))?;
-                serde_json::from_slice(&bytes).unwrap_or_default()
+            text => {
+                let text = text.with_context(|| format!("can't read {}", file.display()))?;
+                serde_json::from_str(&text).unwrap_or_default()
             }
         };
         ensure!(

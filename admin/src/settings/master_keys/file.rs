@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use holdfast_runtime::durable;
+use holdfast_runtime::{decode_text, durable};
 use holdfast_sealing::MasterKey;
 use zeroize::Zeroizing;
 
@@ -21,7 +21,8 @@ const HEADER: &str = "# The master keys of this store, newest first: id, key, ti
 
 /// Reads the keys in the file. Returns none if the file does not exist.
 pub(super) fn read(file: &Path) -> Result<Vec<MasterKey>, MasterKeysError> {
-    let text = match fs::read_to_string(file).map(Zeroizing::new) {
+    let text = fs::read(file).and_then(|bytes| decode_text(&Zeroizing::new(bytes)));
+    let text = match text.map(Zeroizing::new) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => {
@@ -112,6 +113,15 @@ mod tests {
         let mode = fs::metadata(&file).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_byte_order_mark_and_crlf_give_the_same_keys() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("master-keys");
+        let written = text(&[MasterKey::random(2), MasterKey::random(1)]);
+        fs::write(&file, format!("\u{feff}{}", written.replace('\n', "\r\n"))).unwrap();
+        assert_eq!(text(&read(&file).unwrap()).as_str(), written.as_str());
     }
 
     #[test]
