@@ -60,10 +60,10 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<Report> {
         }),
         ("metadata.servers", &|| {
             DatabaseServer::check(&config.metadata.servers, config.metadata.url.as_ref())
-                .map_err(|reason| anyhow!("{reason}"))
+                .map_err(anyhow::Error::new)
         }),
         ("metadata.url", &|| match &config.metadata.url {
-            Some(url) => url.check().map_err(|reason| anyhow!("{reason}")),
+            Some(url) => url.check().map_err(anyhow::Error::new),
             None => Ok(()),
         }),
     ];

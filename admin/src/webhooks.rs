@@ -136,7 +136,7 @@ async fn test(admin: &Admin, call: &Call<api::TestWebhook>) -> Reply<WebhookTest
     Ok(WebhookTestView {
         webhook,
         taken: error.is_none(),
-        error,
+        error: error.map(|it| it.to_string()),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::config::postgres_url::PostgresConfigError;
 use crate::engine::commits::MAY_HAVE_TAKEN_EFFECT;
 use crate::engine::sqlite::free_space;
 use crate::identity::AccessRefusal;
@@ -204,7 +205,7 @@ pub enum OpenError {
     Address(String),
     /// The configured list of servers does not match the address.
     #[error("metadata.servers: {0}")]
-    Servers(String),
+    Servers(PostgresConfigError),
     /// A setting of the database is unsafe, so Holdfast's guarantees would not hold.
     #[error("the metadata database is not safe to use: {0}")]
     Unsafe(String),
@@ -263,6 +264,45 @@ impl OpenError {
         }
         free_space::lack(path).await.map_or(error, Self::NoSpace)
     }
+}
+
+/// Why the metadata can't be read or written at the moment.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotReady {
+    /// The handle was closed.
+    #[error("the metadata is closed")]
+    Closed,
+    /// SQLite's writer has ended, and does not recover.
+    #[error("the metadata writer panicked: restart the server")]
+    WriterPanicked,
+    /// SQLite's files can't be used for this reason, such as a full disk.
+    #[error("{0}")]
+    Files(String),
+    /// A request would wait for PostgreSQL's leader or for a standby.
+    #[error("{0}")]
+    Waiting(&'static str),
+    /// A request to PostgreSQL would be refused for this reason.
+    #[error("{0}")]
+    Refused(String),
+    /// PostgreSQL's leader is known, but the pool's connections hang.
+    #[error(
+        "PostgreSQL is reachable, but no pooled connection responds: check its load, its max_connections and the network"
+    )]
+    Unresponsive,
+}
+
+/// Why the journal on the drives does not run.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum JournalNotRunning {
+    /// It can't be started for this reason, and the process must not serve.
+    #[error("{0}")]
+    CannotStart(String),
+    /// It stays stopped for this reason, until an operator acts.
+    #[error("{0}")]
+    Stopped(String),
+    /// It continues by itself when the copy is complete.
+    #[error("the metadata journal is still being copied to the drives")]
+    Copying,
 }
 
 /// SQLite's primary result codes for temporary failures: busy, locked, I/O error, can't open.

@@ -41,7 +41,7 @@ use crate::engine::requester::Requester;
 use crate::engine::servers::DatabaseProbe;
 use crate::engine::sqlite::settings_cache::Cached;
 use crate::engine::{self, Engine, EngineContext};
-use crate::error::{OpenError, Result};
+use crate::error::{NotReady, OpenError, Result};
 use crate::identity::context::cache::{Assumption, ContextCache};
 use crate::identity::context::parsed::ParsedPolicies;
 use crate::identity::keys::RecentUses;
@@ -232,10 +232,7 @@ impl Metadata {
     }
 
     /// Checks that the metadata can be read now.
-    ///
-    /// # Errors
-    /// The reason, as a message for an operator.
-    pub fn healthy(&self) -> Result<(), String> {
+    pub fn healthy(&self) -> Result<(), NotReady> {
         self.inner.engine.healthy()
     }
 
@@ -246,18 +243,12 @@ impl Metadata {
 
     /// Checks that the metadata accepts writes now. On a full disk it does not, but can still be
     /// read.
-    ///
-    /// # Errors
-    /// The reason, as a message for an operator.
-    pub fn writable(&self) -> Result<(), String> {
+    pub fn writable(&self) -> Result<(), NotReady> {
         self.inner.engine.writable()
     }
 
     /// Like [`Self::writable`], but also fails while a write would wait for a leader or a standby.
-    ///
-    /// # Errors
-    /// The reason, for an operator.
-    pub fn can_commit(&self) -> std::result::Result<(), String> {
+    pub fn can_commit(&self) -> Result<(), NotReady> {
         match &self.inner.engine {
             Engine::Sqlite(_) => self.writable(),
             Engine::Postgres(engine) => engine.can_commit(),

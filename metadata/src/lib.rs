@@ -37,7 +37,7 @@ mod sql;
 mod uploads;
 pub mod usage;
 
-pub use config::postgres_url::{NotPostgres, PostgresUrl};
+pub use config::postgres_url::{NotPostgres, PostgresConfigError, PostgresUrl};
 pub use config::{Failover, MetadataConfig};
 pub use engine::commits::{MAY_HAVE_TAKEN_EFFECT, may_have_committed, watch_commits};
 pub use engine::hook::StatementHook;
@@ -45,7 +45,7 @@ pub use engine::servers::{
     ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState,
 };
 pub use engine::sole_server::SoleServer;
-pub use error::{ErrorKind, MetadataError, OpenError};
+pub use error::{ErrorKind, JournalNotRunning, MetadataError, NotReady, OpenError};
 pub use handle::{ImageStream, LocalView, Metadata, UploadEntry, UploadPage};
 pub use holdfast_model::read_mode::{InvalidReadMode, ReadMode};
 pub use holdfast_model::session::{InvalidSessionToken, LogPosition, SessionToken};

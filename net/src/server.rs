@@ -41,7 +41,9 @@ pub use limits::Limits;
 pub use limits::counts::ClientKey;
 pub use limits::pressure::Pressure;
 pub use limits::reserve::Admission;
-pub use proxies::{ClientAddressSource, Network, Networks, Proxies, UnknownClient, client_address};
+pub use proxies::{
+    ClientAddressSource, InvalidNetwork, Network, Networks, Proxies, UnknownClient, client_address,
+};
 pub use service::{AcceptedAt, HttpService, Outcome, Refusal, RequestId, Routine};
 pub use tls::{Reloaded, Replacement, Tls, TlsError, TlsFiles, TlsPair};
 pub(crate) use tls::{provider, read_pair};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use holdfast_gateway::audit::{AuditTarget, BucketTarget, FileTarget, Strictness, WebhookTarget};
+use holdfast_gateway::audit::{
+    AuditTarget, AuditWriteError, BucketTarget, FileTarget, Strictness, WebhookTarget,
+};
 use holdfast_gateway::ops::Gateway;
 use holdfast_net::{Allowance, HttpUrl, Poster, SystemNet};
 use holdfast_runtime::read_text;
@@ -84,7 +86,10 @@ impl AuditConfig {
                 // Read the files once now, so that an error in them fails the start.
                 self.poster(url.clone())?;
                 let config = self.clone();
-                let open = move || config.poster(url.clone()).map_err(|it| format!("{it:#}"));
+                let open = move || {
+                    let poster = config.poster(url.clone());
+                    poster.map_err(|it| AuditWriteError::Credentials(format!("{it:#}")))
+                };
                 Box::new(WebhookTarget::new(open))
             }
             Destination::Bucket(bucket, prefix) => Box::new(BucketTarget {

@@ -34,7 +34,7 @@ pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
                     Some((_, "seconds")) => units::seconds(written),
                     _ => continue,
                 };
-                let number = number.map_err(invalid)?;
+                let number = number.map_err(|error| invalid(error.to_string()))?;
                 numbers.push((span, number));
             }
         }

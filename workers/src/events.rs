@@ -47,6 +47,7 @@ use self::target::HttpTarget;
 use crate::worker::{Progress, WorkError, Worker};
 
 pub use self::status::{WebhookBoard, WebhookStatus};
+pub use self::target::{Refusal, WebhookError};
 
 /// The fields that are the same in every event.
 #[derive(Debug, Clone)]
@@ -111,7 +112,7 @@ impl Notifier {
             Err(reason) => {
                 // The next round tries again, because this machine's trusted certificates may be
                 // fixed by then.
-                status_cell.failed(&reason, self.clock.now_ms());
+                status_cell.failed(&reason.to_string(), self.clock.now_ms());
                 return Ok(());
             }
         };

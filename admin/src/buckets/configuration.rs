@@ -62,7 +62,8 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
     call.audit_body();
     let (name, caller) = (call.params.bucket.as_str(), call.caller()?);
     let (bucket_context, bucket) = (context(catalog, name).await?, parse_name(name)?);
-    let change = call.body()?.to_s3().map_err(AdminError::invalid)?;
+    let change = call.body()?.to_s3();
+    let change = change.map_err(|error| AdminError::invalid(error.to_string()))?;
     for (is_needed, action) in [
         (change.cors.is_some(), "s3:PutBucketCORS"),
         (change.encryption.is_some(), "s3:PutEncryptionConfiguration"),

@@ -26,8 +26,8 @@ use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_macros::boxed;
-use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::{ProcessHeartbeat, ProcessRole};
+use holdfast_metadata::{Metadata, NotReady};
 use holdfast_net::server::RequestId;
 use holdfast_remote::RemoteStore;
 use holdfast_s3::sigv4::AmzDate;
@@ -198,7 +198,7 @@ impl GatewayFront {
 
     /// Returns the gateway's readiness and the default policy's layout. `commits` says whether the
     /// metadata accepts writes.
-    async fn readiness_and_layout(&self, commits: Result<(), String>) -> (Readiness, Layout) {
+    async fn readiness_and_layout(&self, commits: Result<(), NotReady>) -> (Readiness, Layout) {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
         let remote_drives = self.drives.drives_in_other_regions();
         let writability = self
@@ -216,7 +216,10 @@ impl GatewayFront {
                 Ok(()),
                 Err(format!("{cause}; strong reads are refused too")),
             ),
-            healthy => (healthy, commits),
+            healthy => (
+                healthy.map_err(|error| error.to_string()),
+                commits.map_err(|error| error.to_string()),
+            ),
         };
         let layout = writability.layout;
         let readiness = readiness(

@@ -154,8 +154,10 @@ impl Admin {
             )
             .await;
         let readiness = readiness(
-            self.metadata.healthy(),
-            self.metadata.can_commit(),
+            self.metadata.healthy().map_err(|error| error.to_string()),
+            self.metadata
+                .can_commit()
+                .map_err(|error| error.to_string()),
             self.master_keys.missing(),
             self.metadata.journal_status().as_ref(),
             writability,

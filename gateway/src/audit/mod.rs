@@ -32,7 +32,7 @@ pub use self::event::{AuditDecision, AuditEvent, AuditPrincipal, AuditService, A
 use self::queue::Queue;
 use self::recent::Recent;
 pub use self::recent::TracePage;
-pub use self::target::{AuditTarget, BucketTarget, FileTarget, WebhookTarget};
+pub use self::target::{AuditTarget, AuditWriteError, BucketTarget, FileTarget, WebhookTarget};
 use crate::metrics::Metrics;
 
 /// The handling of requests while the target can't be written.

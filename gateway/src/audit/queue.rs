@@ -211,7 +211,7 @@ impl Queue {
             };
             match outcome {
                 Ok(()) => return,
-                Err(cause) => self.fail(cause),
+                Err(error) => self.fail(error.to_string()),
             }
             sleep(pause).await;
             pause = RETRY_BACKOFF.after(pause);

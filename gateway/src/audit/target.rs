@@ -12,12 +12,14 @@ use futures::stream;
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::AUDIT_LOG_SETTING;
 use holdfast_model::timestamp::Timestamp;
-use holdfast_net::Poster;
+use holdfast_net::{PostError, Poster};
 use holdfast_runtime::durable;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey};
 use holdfast_types::Clock;
+use http::StatusCode;
 use tokio::sync::Mutex;
+use tokio::task::JoinError;
 
 use super::AuditEvent;
 use crate::ops::transfer::metadata_failure;
@@ -27,14 +29,37 @@ use crate::request::Request;
 /// Number of bytes at the end of a file that [`search`] reads: about 400,000 events.
 const SEARCHED_BYTES: u64 = 256 << 20;
 
+/// Why a batch of events was not written. Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+pub enum AuditWriteError {
+    /// This file can't be appended to.
+    #[error("{0}: {1}")]
+    File(PathBuf, io::Error),
+    /// The webhook's token or certificates can't be read, as [`WebhookTarget::new`]'s caller says.
+    #[error("{0}")]
+    Credentials(String),
+    /// The task that reads them panicked or was cancelled.
+    #[error(transparent)]
+    Task(JoinError),
+    /// The webhook did not respond.
+    #[error("can't post to the webhook: {0}")]
+    Post(PostError),
+    /// The webhook refused the batch.
+    #[error("the webhook responded with {0}")]
+    Status(StatusCode),
+    /// The object can't be stored in this bucket.
+    #[error("bucket {0}: {1}")]
+    Bucket(String, S3Error),
+}
+
 /// A destination of audit events.
 #[boxed]
 pub trait AuditTarget: Send + Sync + 'static {
     /// Durably writes complete lines.
     ///
     /// # Errors
-    /// A description of the cause for an operator. Some of the lines may have been written.
-    async fn write(&self, lines: Bytes) -> Result<(), String>;
+    /// After an error, some of the lines may have been written.
+    async fn write(&self, lines: Bytes) -> Result<(), AuditWriteError>;
 
     /// Returns the size limit of a batch. Only a batch of a single event can exceed it.
     fn max_batch_bytes(&self) -> usize {
@@ -68,11 +93,11 @@ impl FileTarget {
 
 #[boxed]
 impl AuditTarget for FileTarget {
-    async fn write(&self, lines: Bytes) -> Result<(), String> {
+    async fn write(&self, lines: Bytes) -> Result<(), AuditWriteError> {
         let path = self.0.clone();
         let written = tokio::task::spawn_blocking(move || append(&path, &lines)).await;
         let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| format!("{}: {error}", self.0.display()))
+        written.map_err(|error| AuditWriteError::File(self.0.clone(), error))
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -139,40 +164,39 @@ pub(super) fn search(path: &Path, request_id: &str) -> io::Result<Option<AuditEv
 
 /// Posts batches of lines. A status of 2xx means that the receiver has made them durable.
 pub struct WebhookTarget {
-    open: Arc<dyn Fn() -> Result<Poster, String> + Send + Sync>,
+    open: Arc<dyn Fn() -> Result<Poster, AuditWriteError> + Send + Sync>,
     /// `None` after a failure, so that a new token or certificate is loaded for the next attempt.
     poster: Mutex<Option<Poster>>,
 }
 
 impl WebhookTarget {
     /// `open` reads the webhook's token and certificates. It runs again after each failed post, and may block.
-    pub fn new(open: impl Fn() -> Result<Poster, String> + Send + Sync + 'static) -> Self {
+    pub fn new(open: impl Fn() -> Result<Poster, AuditWriteError> + Send + Sync + 'static) -> Self {
         Self {
             open: Arc::new(open),
             poster: Mutex::default(),
         }
     }
 
-    async fn new_poster(&self) -> Result<Poster, String> {
+    async fn new_poster(&self) -> Result<Poster, AuditWriteError> {
         let open = Arc::clone(&self.open);
         let opened = tokio::task::spawn_blocking(move || open()).await;
-        let poster = opened.map_err(|error| error.to_string())??;
+        let poster = opened.map_err(AuditWriteError::Task)??;
         Ok(poster.with_content_type("application/x-ndjson"))
     }
 }
 
 #[boxed]
 impl AuditTarget for WebhookTarget {
-    async fn write(&self, lines: Bytes) -> Result<(), String> {
+    async fn write(&self, lines: Bytes) -> Result<(), AuditWriteError> {
         let mut cached = self.poster.lock().await;
         let poster = match cached.take() {
             Some(poster) => poster,
             None => self.new_poster().await?,
         };
-        let reply = poster.post(lines).await;
-        let reply = reply.map_err(|error| format!("can't post to the webhook: {error}"))?;
+        let reply = poster.post(lines).await.map_err(AuditWriteError::Post)?;
         if !reply.status.is_success() {
-            return Err(format!("the webhook responded with {}", reply.status));
+            return Err(AuditWriteError::Status(reply.status));
         }
         *cached = Some(poster);
         Ok(())
@@ -231,11 +255,11 @@ impl BucketTarget {
 
 #[boxed]
 impl AuditTarget for BucketTarget {
-    async fn write(&self, lines: Bytes) -> Result<(), String> {
+    async fn write(&self, lines: Bytes) -> Result<(), AuditWriteError> {
         let bucket = self.bucket.as_str();
         self.put(lines)
             .await
-            .map_err(|error| format!("bucket {bucket}: {error}"))
+            .map_err(|error| AuditWriteError::Bucket(bucket.to_owned(), error))
     }
 
     fn max_batch_bytes(&self) -> usize {

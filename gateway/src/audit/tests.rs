@@ -20,9 +20,9 @@ struct Memory {
 
 #[boxed]
 impl AuditTarget for Memory {
-    async fn write(&self, lines: Bytes) -> Result<(), String> {
+    async fn write(&self, lines: Bytes) -> Result<(), AuditWriteError> {
         if self.is_down.load(Ordering::SeqCst) {
-            return Err("down".to_owned());
+            return Err(AuditWriteError::Credentials("down".to_owned()));
         }
         let events = serde_json::Deserializer::from_slice(&lines)
             .into_iter()

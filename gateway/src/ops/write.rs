@@ -135,7 +135,7 @@ impl Handler {
         }
         self.metadata.writable().map_err(|reason| {
             unavailable("The metadata is read-only at the moment. Please retry later.")
-                .because(MetadataError::Unavailable(reason))
+                .because(MetadataError::Unavailable(reason.to_string()))
         })
     }
 

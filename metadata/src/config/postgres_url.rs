@@ -1,5 +1,6 @@
 //! The URL of a PostgreSQL database, which may contain a password.
 
+mod error;
 mod parameters;
 mod tls;
 
@@ -10,6 +11,7 @@ use std::str::FromStr;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 
+pub use self::error::PostgresConfigError;
 use self::parameters::Parameters;
 use self::tls::Tls;
 pub(crate) use self::tls::explain_certificate;
@@ -34,10 +36,7 @@ impl PostgresUrl {
     }
 
     /// Validates the URL's parameters in the same way as at startup.
-    ///
-    /// # Errors
-    /// A message that tells the operator what to correct.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), PostgresConfigError> {
         with_tls(&self.0, options(&self.0).unwrap_or_default()).map(drop)
     }
 }
@@ -141,7 +140,7 @@ pub(crate) fn without_brackets(host: &str) -> &str {
 pub(crate) fn with_tls(
     url: &str,
     hosts: Vec<PgConnectOptions>,
-) -> Result<Vec<PgConnectOptions>, String> {
+) -> Result<Vec<PgConnectOptions>, PostgresConfigError> {
     refuse_shared_address(hosts.len())?;
     let tls = Tls::of(&Parameters::of(url)?, &|name| std::env::var(name).ok())?;
     hosts.into_iter().map(|host| tls.apply(host)).collect()
@@ -149,12 +148,10 @@ pub(crate) fn with_tls(
 
 /// Rejects `PGHOSTADDR` with several servers, because sqlx would connect to that one address for
 /// every host.
-pub(crate) fn refuse_shared_address(server_count: usize) -> Result<(), String> {
+pub(crate) fn refuse_shared_address(server_count: usize) -> Result<(), PostgresConfigError> {
     let is_set = std::env::var("PGHOSTADDR").is_ok_and(|it| it.parse::<IpAddr>().is_ok());
     if is_set && server_count > 1 {
-        return Err(format!(
-            "PGHOSTADDR names one address, but the database has {server_count} servers: unset it"
-        ));
+        return Err(PostgresConfigError::SharedAddress(server_count));
     }
     Ok(())
 }

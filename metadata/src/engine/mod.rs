@@ -44,7 +44,7 @@ use crate::buckets::lifecycle::rule_cache::RuleCache;
 use crate::cluster::clock_guard::{ClockGuard, Moment};
 use crate::config::MetadataConfig;
 use crate::engine::hook::StatementHook;
-use crate::error::{MetadataError, OpenError, Result};
+use crate::error::{MetadataError, NotReady, OpenError, Result};
 use crate::identity::context::cache::Assumption;
 use crate::placement::drive_numbers::DriveNumbers;
 use crate::recovery::journal::{JournalConfig, JournalStatus};
@@ -271,7 +271,7 @@ impl Engine {
     }
 
     /// Returns `Err` with the reason while the database cannot serve any request.
-    pub(crate) fn healthy(&self) -> Result<(), String> {
+    pub(crate) fn healthy(&self) -> Result<(), NotReady> {
         match self {
             Self::Sqlite(engine) => engine.healthy(),
             Self::Postgres(engine) => engine.healthy(),
@@ -286,7 +286,7 @@ impl Engine {
     }
 
     /// Returns `Err` with the reason while the database refuses writes, whether or not reads work.
-    pub(crate) fn writable(&self) -> Result<(), String> {
+    pub(crate) fn writable(&self) -> Result<(), NotReady> {
         match self {
             Self::Sqlite(engine) => engine.writable(),
             Self::Postgres(engine) => engine.writable(),

@@ -60,7 +60,7 @@ use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
 use crate::config::MetadataConfig;
 use crate::engine::servers::DatabaseProbe;
-use crate::error::{MetadataError, OpenError, Result};
+use crate::error::{MetadataError, NotReady, OpenError, Result};
 use crate::model::OpId;
 use crate::objects::outcomes;
 use crate::schema::{self, vacuum};
@@ -412,7 +412,7 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::healthy`].
-    pub(super) fn healthy(&self) -> Result<(), String> {
+    pub(super) fn healthy(&self) -> Result<(), NotReady> {
         self.refusal(Access::Reads)?;
         self.shared.leader_state.pool_health()
     }
@@ -422,20 +422,21 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::writable`].
-    pub(super) fn writable(&self) -> Result<(), String> {
+    pub(super) fn writable(&self) -> Result<(), NotReady> {
         self.refusal(Access::Writes)
     }
 
-    pub(crate) fn can_commit(&self) -> Result<(), String> {
+    pub(crate) fn can_commit(&self) -> Result<(), NotReady> {
         self.writable()?;
         self.shared.leader_state.can_commit()
     }
 
-    fn refusal(&self, access: Access) -> Result<(), String> {
+    fn refusal(&self, access: Access) -> Result<(), NotReady> {
         if self.closed.is_cancelled() {
-            return Err(CLOSED.to_owned());
+            return Err(NotReady::Closed);
         }
-        self.shared.leader_state.refusal(access)
+        let refusal = self.shared.leader_state.refusal(access);
+        refusal.map_err(NotReady::Refused)
     }
 
     /// See [`super::Engine::close`].

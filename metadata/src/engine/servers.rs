@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnectOptions;
 
 use crate::cluster::vitals::Vitals;
-use crate::config::postgres_url::{self, PostgresUrl, without_brackets};
+use crate::config::postgres_url::{self, PostgresConfigError, PostgresUrl, without_brackets};
 
 /// One PostgreSQL server, leader or standby.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,10 +22,7 @@ pub struct DatabaseServer {
 
 impl DatabaseServer {
     /// Validates a list of servers, and checks that it describes each host of `url`.
-    ///
-    /// # Errors
-    /// A message that tells the operator what to correct.
-    pub fn check(servers: &[Self], url: Option<&PostgresUrl>) -> Result<(), String> {
+    pub fn check(servers: &[Self], url: Option<&PostgresUrl>) -> Result<(), PostgresConfigError> {
         let hosts = url.and_then(|url| postgres_url::options(url.secret()));
         check(servers, &hosts.unwrap_or_default())
     }
@@ -191,7 +188,10 @@ pub enum ServerState {
 }
 
 /// See [`DatabaseServer::check`].
-pub(crate) fn check(servers: &[DatabaseServer], hosts: &[PgConnectOptions]) -> Result<(), String> {
+pub(crate) fn check(
+    servers: &[DatabaseServer],
+    hosts: &[PgConnectOptions],
+) -> Result<(), PostgresConfigError> {
     if servers.is_empty() {
         return Ok(());
     }
@@ -202,32 +202,23 @@ pub(crate) fn check(servers: &[DatabaseServer], hosts: &[PgConnectOptions]) -> R
             .iter()
             .any(|other| other.name.eq_ignore_ascii_case(name))
         {
-            return Err(format!("two servers are named `{name}`"));
+            return Err(PostgresConfigError::DuplicateServer(name.clone()));
         }
         let (host, _) = server.address();
         if host.is_empty() || (host.contains(':') && !host.ends_with(']')) {
-            return Err(format!("write the host of `{name}` as HOST or HOST:PORT"));
+            return Err(PostgresConfigError::MalformedHost(name.clone()));
         }
         if hosts.iter().filter(|host| server.is_at(host)).count() > 1 {
-            return Err(format!(
-                "`{name}` matches several hosts of the URL: write its host as HOST:PORT"
-            ));
+            return Err(PostgresConfigError::AmbiguousHost(name.clone()));
         }
         if !hosts.is_empty() && server.options(hosts).is_none() {
-            return Err(format!(
-                "`{name}` is reached over TCP and the URL names a Unix socket: use TCP for both"
-            ));
+            return Err(PostgresConfigError::MixedTransports(name.clone()));
         }
     }
     for host in hosts {
         let count = servers.iter().filter(|server| server.is_at(host)).count();
         if count != 1 {
-            return Err(format!(
-                "the URL names {}:{}, and {count} servers have that host: list each server once, with its \
-                 host written as in the URL",
-                host_of(host),
-                host.get_port()
-            ));
+            return Err(PostgresConfigError::UnmatchedHost(address_of(host), count));
         }
     }
     Ok(())
@@ -259,7 +250,7 @@ mod tests {
                     host: host.map(str::to_owned),
                 });
             let url = format!("postgres://me@{hosts}/h").parse().unwrap();
-            DatabaseServer::check(&servers, Some(&url))
+            DatabaseServer::check(&servers, Some(&url)).map_err(|error| error.to_string())
         };
         assert_eq!(checked("db1:6000,[::1]:7000", "[::1]:7000"), Ok(()));
         assert_eq!(checked("db1", "standby"), Ok(()));

@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 
 use super::job::Job;
 use super::{DEADLINE, EngineContext, Extent, Reader, Snapshot};
-use crate::error::{MetadataError, OpenError, Result};
+use crate::error::{MetadataError, NotReady, OpenError, Result};
 use crate::recovery::journal::{JournalConfig, JournalStatus, Position, SharedJournalState};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
@@ -213,15 +213,15 @@ impl SqliteEngine {
     }
 
     /// See [`super::Engine::healthy`].
-    pub(super) fn healthy(&self) -> Result<(), String> {
+    pub(super) fn healthy(&self) -> Result<(), NotReady> {
         self.files.healthy()
     }
 
     /// See [`super::Engine::writable`].
-    pub(super) fn writable(&self) -> Result<(), String> {
+    pub(super) fn writable(&self) -> Result<(), NotReady> {
         let queue = self.queue.lock();
         if queue.as_ref().is_some_and(mpsc::Sender::is_closed) {
-            return Err("the metadata writer panicked: restart the server".to_owned());
+            return Err(NotReady::WriterPanicked);
         }
         self.files.writable()
     }
@@ -406,17 +406,17 @@ impl Files {
     }
 
     /// See [`super::Engine::healthy`].
-    pub(super) fn healthy(&self) -> Result<(), String> {
+    pub(super) fn healthy(&self) -> Result<(), NotReady> {
         match self.readers() {
             Ok(_) => Ok(()),
-            Err(error) => Err(self.writable().err().unwrap_or_else(|| error.to_string())),
+            Err(error) => self.writable().and(Err(NotReady::Files(error.to_string()))),
         }
     }
 
     /// See [`super::Engine::writable`].
-    pub(super) fn writable(&self) -> Result<(), String> {
+    pub(super) fn writable(&self) -> Result<(), NotReady> {
         match &*self.write_refusal.lock() {
-            Some(write_refusal) => Err(write_refusal.clone()),
+            Some(write_refusal) => Err(NotReady::Files(write_refusal.clone())),
             None => Ok(()),
         }
     }

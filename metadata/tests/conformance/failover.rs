@@ -121,7 +121,7 @@ impl Stage {
         loop {
             match self.world.metadata.writable() {
                 Ok(()) => tokio::time::sleep(Duration::from_millis(20)).await,
-                Err(reason) => return reason,
+                Err(reason) => return reason.to_string(),
             }
         }
     }
@@ -477,7 +477,7 @@ fn a_former_leader_is_not_followed_when_the_new_one_is_lost() {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         while !metadata
             .healthy()
-            .is_err_and(|why| why.contains("has used timeline"))
+            .is_err_and(|why| why.to_string().contains("has used timeline"))
         {
             assert!(tokio::time::Instant::now() < deadline, "it is followed");
             tokio::time::sleep(Duration::from_millis(20)).await;

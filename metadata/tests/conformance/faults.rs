@@ -323,7 +323,7 @@ fn sqlite_says_that_its_writer_has_panicked() {
         let reason = async {
             loop {
                 match world.metadata.writable() {
-                    Err(reason) => break reason,
+                    Err(reason) => break reason.to_string(),
                     Ok(()) => tokio::time::sleep(Duration::from_millis(1)).await,
                 }
             }

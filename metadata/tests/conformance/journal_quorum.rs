@@ -45,7 +45,8 @@ impl Journaled {
 
     async fn continue_without(&self, number: usize) -> Result<(), String> {
         let metadata = &self.world.metadata;
-        metadata.continue_journal_without(self.id(number)).await
+        let continued = metadata.continue_journal_without(self.id(number)).await;
+        continued.map_err(|error| error.to_string())
     }
 
     async fn assert_proves_nothing(&mut self) {

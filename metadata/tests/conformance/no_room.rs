@@ -129,7 +129,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
             );
         }
         assert_eq!(world.metadata.healthy(), Ok(()), "it can be read");
-        let reason = world.metadata.writable().unwrap_err();
+        let reason = world.metadata.writable().unwrap_err().to_string();
         assert!(names(&reason, disk.folder.path()), "{reason}");
         disk.make_room();
         // The store recovers without a write to trigger it.
@@ -297,7 +297,9 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
             matches!(&refused, MetadataError::NoSpace(reason) if is_named(reason)),
             "{refused}"
         );
-        assert!(is_named(&world.metadata.writable().unwrap_err()));
+        assert!(is_named(
+            &world.metadata.writable().unwrap_err().to_string()
+        ));
     };
     let mut world = open().await;
     let bucket = world.bucket("b").await;

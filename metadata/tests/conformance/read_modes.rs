@@ -327,6 +327,7 @@ fn no_write_is_acknowledged_that_the_leaders_region_could_confirm_alone() {
         let (writer, put) = (west.clone(), world.put_of("b", "k", 10, "1"));
         let mut racing = tokio::spawn(async move { writer.put_object(put).await });
         let reason = until("writes are refused", async || west.writable().err()).await;
+        let reason = reason.to_string();
         let refused = west.put_object(world.put_of("b", "k", 10, "2")).await;
         assert_matches!(refused, Err(MetadataError::Unavailable(why)) if why == reason);
         west.bucket("b").await.unwrap();

@@ -269,7 +269,7 @@ impl Lab {
         };
         if let Err(why) = metadata.start_journal(config).await {
             metadata.close().await;
-            return Err(why);
+            return Err(why.to_string());
         }
         Ok(Process { metadata, store })
     }

@@ -16,7 +16,7 @@ use http::HeaderMap;
 use http::request::Parts;
 
 pub(super) use header::{HeaderError, MAX_LEN as MAX_HEADER_LEN, Parsed, parse as parse_header};
-pub use networks::{Network, Networks};
+pub use networks::{InvalidNetwork, Network, Networks};
 
 use super::transport::{Peer, Scheme};
 

@@ -55,7 +55,7 @@ use crate::message::{
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
 
-pub use self::drive_states::DriveConflict;
+pub use self::drive_states::{DriveConflict, NodeOffline};
 pub use self::link::{NodeAddress, NodeAddressError, NodeUnreachable};
 
 /// A storage node that belongs to the store.
@@ -281,8 +281,8 @@ impl RemoteStore {
         views.any(|view| !at_least(&view.version, CURRENT_RELEASE))
     }
 
-    /// Returns each node with its latest status, or with an error message if it does not respond.
-    pub fn nodes(&self) -> Vec<(Member, Result<NodeView, String>)> {
+    /// Returns each node with its latest status, or with the reason why it counts as offline.
+    pub fn nodes(&self) -> Vec<(Member, Result<NodeView, NodeOffline>)> {
         let links = self.shared.links.read();
         let members = Arc::clone(&self.shared.members.read());
         let nodes = members.nodes.iter();

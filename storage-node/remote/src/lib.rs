@@ -16,7 +16,8 @@ mod spool;
 mod wanted;
 
 pub use client::{
-    DriveConflict, Member, Members, NodeAddress, NodeAddressError, NodeUnreachable, RemoteStore,
+    DriveConflict, Member, Members, NodeAddress, NodeAddressError, NodeOffline, NodeUnreachable,
+    RemoteStore,
 };
 pub use message::{MAX_LISTED, NodeView, PROTOCOL, SpoolUsage, UnopenedDrive};
 pub use server::{BadFragment, Node, NodeApi, NodeConfig, NodeError};

@@ -13,7 +13,7 @@ use holdfast_types::Clock;
 use parking_lot::Mutex;
 
 use super::event::test_body;
-use super::target::{HttpTarget, PostOutcome, Target};
+use super::target::{HttpTarget, PostOutcome, Target, WebhookError};
 
 /// One webhook's status, written by its delivery.
 #[derive(Debug)]
@@ -157,7 +157,7 @@ impl WebhookBoard {
     /// # Errors
     /// If there is no such webhook, or the metadata can't be read.
     #[boxed]
-    pub async fn test(&self, name: &str) -> Result<Result<(), String>, MetadataError> {
+    pub async fn test(&self, name: &str) -> Result<Result<(), WebhookError>, MetadataError> {
         let webhooks = self.metadata.webhooks().await?;
         let webhook = webhooks.iter().find(|webhook| webhook.name == name);
         let webhook = webhook.ok_or(MetadataError::NotFound("webhook"))?;
@@ -174,7 +174,7 @@ impl WebhookBoard {
         Ok(match target.post(test_body(&message)).await {
             PostOutcome::Taken => Ok(()),
             PostOutcome::Poison(refusal) | PostOutcome::Failing(refusal, _) => {
-                Err(refusal.to_string())
+                Err(WebhookError::Refused(refusal))
             }
         })
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_macros::boxed;
 use holdfast_metadata::events::Webhook;
-use holdfast_net::{Allowance, HttpUrl, Net, Poster, Reply, Wire};
+use holdfast_net::{Allowance, HttpUrl, Net, Poster, Reply, TlsError, UrlError, Wire};
 use http::HeaderValue;
+use tokio::task::JoinError;
 
 /// The result of a POST.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +25,27 @@ pub(super) enum PostOutcome {
 /// Why an event was not accepted, as a message for an operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Refusal(pub(super) String);
+pub struct Refusal(pub(super) String);
+
+/// Why a webhook can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum WebhookError {
+    /// Its URL is invalid.
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    /// Its token can't be sent.
+    #[error("its token is not a valid header value")]
+    Token,
+    /// No TLS client can be set up for it.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The task that reads the trusted certificates panicked or was cancelled.
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    /// It did not accept an event.
+    #[error(transparent)]
+    Refused(Refusal),
+}
 
 /// A destination for events.
 #[boxed]
@@ -38,12 +59,9 @@ pub(super) struct HttpTarget(Poster);
 
 impl HttpTarget {
     /// Creates the target of a webhook.
-    ///
-    /// # Errors
-    /// A message for an operator about why the webhook can't be used.
-    pub(super) async fn new(webhook: &Webhook, net: Arc<dyn Net>) -> Result<Self, String> {
+    pub(super) async fn new(webhook: &Webhook, net: Arc<dyn Net>) -> Result<Self, WebhookError> {
         let detail = &webhook.detail;
-        let url = HttpUrl::parse(&detail.url).map_err(|error| error.to_string())?;
+        let url = HttpUrl::parse(&detail.url)?;
         let allowance = Allowance {
             private: detail.allow_private,
             loopback: detail.allow_loopback,
@@ -54,14 +72,11 @@ impl HttpTarget {
             .as_ref()
             .map(|token| HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()))
             .transpose()
-            .map_err(|_| "its token is not a valid header value".to_owned())?;
+            .map_err(|_| WebhookError::Token)?;
         let wire = if url.is_tls() {
             let host = url.host().to_owned();
             // Reads the certificates that this machine trusts.
-            tokio::task::spawn_blocking(move || Wire::tls(&host))
-                .await
-                .map_err(|error| error.to_string())?
-                .map_err(|error| error.to_string())?
+            tokio::task::spawn_blocking(move || Wire::tls(&host)).await??
         } else {
             Wire::Plain
         };

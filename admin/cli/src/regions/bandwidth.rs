@@ -55,7 +55,7 @@ impl Admin {
 
 /// Parses a rate such as `50MiB` or `50 MiB/s`.
 pub(crate) fn rate(text: &str) -> Result<u64, String> {
-    units::size(text.trim().trim_end_matches("/s"))
+    Ok(units::size(text.trim().trim_end_matches("/s"))?)
 }
 
 fn limits(view: &BandwidthLimitsView) -> String {

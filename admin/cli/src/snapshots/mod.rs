@@ -123,7 +123,7 @@ impl OrOff {
     }
 
     fn size(text: &str) -> Result<Self, String> {
-        Self::parse(text, units::size)
+        Self::parse(text, |text| Ok(units::size(text)?))
     }
 
     pub(super) fn is_off(text: &str) -> bool {
@@ -151,7 +151,7 @@ impl OrOff {
 pub(super) fn seconds(text: &str) -> Result<u64, String> {
     match text.trim().parse::<u64>() {
         Ok(number) => Err(format!("give a unit, such as {number}d or {number}s")),
-        Err(_) => units::seconds(text),
+        Err(_) => Ok(units::seconds(text)?),
     }
 }
 

@@ -69,7 +69,7 @@ impl NodeSet {
             .store
             .nodes()
             .into_iter()
-            .map(|(member, view)| (member.name, view))
+            .map(|(member, view)| (member.name, view.map_err(|it| it.to_string())))
             .collect();
         let view = |node: StorageNode| {
             let node_drives: Vec<Drive> = drives

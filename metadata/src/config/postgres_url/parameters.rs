@@ -3,6 +3,8 @@
 
 use percent_encoding::percent_decode_str;
 
+use super::PostgresConfigError;
+
 /// Parameters that sqlx applies, including their aliases.
 const APPLIED: &str = "host hostaddr port dbname user password application_name options sslmode sslrootcert \
      sslcert sslkey ssl-mode ssl-root-cert ssl-ca ssl-cert ssl-key statement-cache-capacity";
@@ -45,21 +47,20 @@ pub(super) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
     /// Parses the parameters of `url`, and rejects unknown names.
-    pub(super) fn of(url: &str) -> Result<Self, String> {
+    pub(super) fn of(url: &str) -> Result<Self, PostgresConfigError> {
         let query = url.trim().split_once('?').map_or("", |(_, query)| query);
         let decode = |text: &str| {
             let text = text.replace('+', " ");
             percent_decode_str(&text).decode_utf8_lossy().into_owned()
         };
         if query.contains('#') {
-            return Err("the parameters of the URL contain `#`: write it as %23".to_owned());
+            return Err(PostgresConfigError::Fragment);
         }
         let mut parameters = Vec::new();
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
-            // The message does not quote the parameter, which may be the tail of a password.
-            let (name, value) = parameter.split_once('=').ok_or(
-                "a parameter of the URL has no `=`: write NAME=VALUE, and `&` in a value as %26",
-            )?;
+            let (name, value) = parameter
+                .split_once('=')
+                .ok_or(PostgresConfigError::NoValue)?;
             // libpq accepts this JDBC spelling.
             let (name, value) = match (name, value) {
                 ("ssl", "true") => ("sslmode", "require"),
@@ -67,10 +68,7 @@ impl Parameters {
             };
             let name = decode(name);
             if !is_known(&name) {
-                return Err(format!(
-                    "the URL has the unknown parameter `{name}`: correct or remove it. TLS is \
-                     configured with sslmode, sslrootcert, sslcert and sslkey"
-                ));
+                return Err(PostgresConfigError::UnknownParameter(name));
             }
             parameters.push((name, decode(value)));
         }
@@ -94,14 +92,14 @@ impl Parameters {
     }
 
     /// Rejects security settings that libpq would apply but sqlx ignores.
-    pub(super) fn refuse_unsupported(&self, environment: Environment<'_>) -> Result<(), String> {
+    pub(super) fn refuse_unsupported(
+        &self,
+        environment: Environment<'_>,
+    ) -> Result<(), PostgresConfigError> {
         for (name, variable, harmless) in UNSUPPORTED {
             let value = self.get(&[name], variable, environment);
             if let Some(value) = value.filter(|value| !harmless.contains(&value.as_str())) {
-                return Err(format!(
-                    "{name}={value} is not supported: remove it from the URL, or unset {variable}. \
-                     sslmode=verify-full authenticates the server"
-                ));
+                return Err(PostgresConfigError::Unsupported(name, value, variable));
             }
         }
         Ok(())

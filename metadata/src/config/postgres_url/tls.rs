@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
+use super::PostgresConfigError;
 use super::parameters::{Environment, Parameters};
 
 /// The TLS mode and the trusted root certificates.
@@ -30,14 +31,12 @@ impl Tls {
     pub(super) fn of(
         parameters: &Parameters,
         environment: Environment<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PostgresConfigError> {
         parameters.refuse_unsupported(environment)?;
         let mode = parameters.get(&["sslmode", "ssl-mode"], "PGSSLMODE", environment);
         let mode = mode.map(|mode| {
             let parsed = mode.parse::<PgSslMode>();
-            parsed.map_err(|_| {
-                format!("`{mode}` is not a valid sslmode: correct the URL or PGSSLMODE")
-            })
+            parsed.map_err(|_| PostgresConfigError::SslMode(mode))
         });
         let mode = mode.transpose()?;
         let names = ["sslrootcert", "ssl-root-cert", "ssl-ca"];
@@ -54,14 +53,10 @@ impl Tls {
             }
             // Anyone can get a certificate for some name from a public authority.
             (_, Roots::System) => {
-                return Err("sslrootcert=system needs sslmode=verify-full".to_owned());
+                return Err(PostgresConfigError::UnverifiedName);
             }
             (Some(PgSslMode::VerifyCa), Roots::Unused) => {
-                return Err(
-                    "sslmode=verify-ca needs sslrootcert=FILE: name the authority's \
-                            certificate, or use sslmode=verify-full"
-                        .to_owned(),
-                );
+                return Err(PostgresConfigError::NoAuthority);
             }
             (Some(PgSslMode::Require), Roots::Unused) => (PgSslMode::Require, Roots::Unused),
             (Some(PgSslMode::Require | PgSslMode::VerifyCa), roots) => (PgSslMode::VerifyCa, roots),
@@ -72,26 +67,25 @@ impl Tls {
         if roots != Roots::Unused
             && let Some(list) = default_file("root.crl", environment)
         {
-            return Err(format!(
-                "{} is a list of revoked certificates, which is not supported: remove it",
-                list.display()
-            ));
+            return Err(PostgresConfigError::RevocationList(list));
         }
         Ok(Self { mode, roots })
     }
 
     /// Applies the settings to `options`. A certificate file is reread for each connection, so it
     /// can be replaced without a restart.
-    pub(super) fn apply(&self, options: PgConnectOptions) -> Result<PgConnectOptions, String> {
+    pub(super) fn apply(
+        &self,
+        options: PgConnectOptions,
+    ) -> Result<PgConnectOptions, PostgresConfigError> {
         let options = options.ssl_mode(self.mode);
         Ok(match &self.roots {
             Roots::Unused => options,
             Roots::System => options.ssl_root_cert_from_pem(system_roots()),
             Roots::Inline(pem) => options.ssl_root_cert_from_pem(pem.clone().into_bytes()),
             Roots::File(file) => {
-                std::fs::read(file).map_err(|error| {
-                    format!("can't read sslrootcert {}: {error}", file.display())
-                })?;
+                std::fs::read(file)
+                    .map_err(|error| PostgresConfigError::UnreadableRoots(file.clone(), error))?;
                 options.ssl_root_cert(file)
             }
         })
@@ -156,7 +150,7 @@ mod tests {
         let parameters = Parameters::of(&format!("postgres://db/h?{query}"));
         match parameters.and_then(|parameters| Tls::of(&parameters, &environment)) {
             Ok(tls) => format!("{:?} {:?}", tls.mode, tls.roots),
-            Err(reason) => reason,
+            Err(error) => error.to_string(),
         }
     }
 

@@ -46,7 +46,7 @@ use crate::cluster::SlowDatabase;
 use crate::config::Failover;
 use crate::engine::requester::Requester;
 use crate::engine::servers::address_of;
-use crate::error::{MetadataError, Result};
+use crate::error::{MetadataError, NotReady, Result};
 use crate::sql::{Tx, prepared};
 use hosts::RESPONSE_TIMEOUT;
 use isolation::CUT_OFF;
@@ -70,7 +70,6 @@ const UNCONFIRMED: &str =
 const LEASE_EXPIRED: &str =
     "no standby in another region confirms that the PostgreSQL leader is still the leader";
 const SILENT: &str = "a connection to PostgreSQL went silent";
-const UNRESPONSIVE: &str = "PostgreSQL is reachable, but no pooled connection responds: check its load, its max_connections and the network";
 const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
 /// The message after a commit has timed out. It says "perhaps", because this process may also have
 /// been suspended.
@@ -386,12 +385,14 @@ impl LeaderState {
     }
 
     /// Returns `Err` with the reason if a write would wait or be refused now.
-    pub(super) fn can_commit(&self) -> Result<(), String> {
+    pub(super) fn can_commit(&self) -> Result<(), NotReady> {
         match self.admission(Access::Writes) {
-            Admission::Proceed(_) if self.view.borrow().lacks_standby => Err(STALLED.to_owned()),
+            Admission::Proceed(_) if self.view.borrow().lacks_standby => {
+                Err(NotReady::Waiting(STALLED))
+            }
             Admission::Proceed(_) => Ok(()),
-            Admission::Wait(reason) => Err(reason.to_owned()),
-            Admission::Refuse(reason) => Err(reason),
+            Admission::Wait(reason) => Err(NotReady::Waiting(reason)),
+            Admission::Refuse(reason) => Err(NotReady::Refused(reason)),
         }
     }
 
@@ -415,10 +416,10 @@ impl LeaderState {
     }
 
     /// Fails if the watch reaches the leader, but the pool's connections do not respond.
-    pub(super) fn pool_health(&self) -> Result<(), String> {
+    pub(super) fn pool_health(&self) -> Result<(), NotReady> {
         match self.admission(Access::Reads) {
             Admission::Proceed(leader) if leader.pool.is_unresponsive() => {
-                Err(UNRESPONSIVE.to_owned())
+                Err(NotReady::Unresponsive)
             }
             _ => Ok(()),
         }

@@ -101,7 +101,7 @@ impl DriveStates {
                 }
                 if let Err(reason) = view {
                     drive.state = DriveState::NotResponding;
-                    drive.reason.clone_from(reason);
+                    drive.reason = reason.to_string();
                     states.on_offline_nodes.insert(drive.id);
                 }
             }
@@ -137,11 +137,28 @@ impl DriveStates {
     }
 }
 
+/// Why a node counts as offline.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NodeOffline {
+    /// The first poll of this node has not ended.
+    #[error("node {0} has not been contacted yet")]
+    NotContacted(String),
+    /// Its latest polls failed, the last one for this reason.
+    #[error("{0}")]
+    PollsFailed(String),
+    /// The node's name, the region that it reports, and the region of its drives.
+    #[error(
+        "node {0} was started in region {1}, but its drives belong to region {2}: set \
+         storage_node.region = \"{2}\" on the node and restart it"
+    )]
+    WrongRegion(String, Region, Region),
+}
+
 /// Returns the node's latest status, or the reason why it counts as offline. A node also counts as
 /// offline if it was started in another region than the one recorded for its drives. The machine
 /// may have been moved, and its fragments would then be counted for a region that does not have
 /// them.
-pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView>, String> {
+pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView>, NodeOffline> {
     let view = link.view()?;
     let is_misplaced = |recorded: &&Drive| {
         recorded.node == view.node
@@ -150,10 +167,10 @@ pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView
     };
     match members.drives.iter().find(is_misplaced) {
         None => Ok(view),
-        Some(Drive { region, .. }) => Err(format!(
-            "node {} was started in region {}, but its drives belong to region {region}: set \
-             storage_node.region = \"{region}\" on the node and restart it",
-            view.node, view.region
+        Some(Drive { region, .. }) => Err(NodeOffline::WrongRegion(
+            view.node.clone(),
+            view.region.clone(),
+            region.clone(),
         )),
     }
 }

@@ -35,7 +35,7 @@ use tokio::time::{Instant, timeout};
 use self::pools::{IDLE_TIMEOUT, Pools};
 use super::request_body::OutgoingBody;
 use super::round_trips::RoundTrips;
-use super::{Member, RequestError};
+use super::{Member, NodeOffline, RequestError};
 use crate::message::{
     ASSESSMENT_QUERY, DELETE_TTL, EXPIRES_AT, Failure, NodeView, PROTOCOL, SENT, io_error,
 };
@@ -243,15 +243,14 @@ impl Link {
     }
 
     /// Returns the node's latest status, or the reason why it counts as offline.
-    pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
+    pub(super) fn view(&self) -> Result<Arc<NodeView>, NodeOffline> {
         let state = self.poll_state.lock();
         match &state.view {
             Some(view) if state.failed < MAX_FAILED_POLLS => Ok(Arc::clone(view)),
-            _ if state.reason.is_empty() => Err(format!(
-                "node {} has not been contacted yet",
-                self.member.name
-            )),
-            _ => Err(state.reason.clone()),
+            _ if state.reason.is_empty() => {
+                Err(NodeOffline::NotContacted(self.member.name.clone()))
+            }
+            _ => Err(NodeOffline::PollsFailed(state.reason.clone())),
         }
     }
 

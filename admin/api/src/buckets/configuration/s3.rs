@@ -29,16 +29,26 @@ pub struct S3Configuration {
     pub website: Option<Option<WebsiteConfiguration>>,
 }
 
+/// A setting that its S3 operation would refuse.
+#[derive(Debug, thiserror::Error)]
+#[error("`{name}`: {}", .error.text())]
+pub struct InvalidSetting {
+    /// The field of [`BucketConfiguration`].
+    pub name: &'static str,
+    /// The S3 operation's error.
+    pub error: S3Error,
+}
+
 impl BucketConfiguration {
     /// Validates and converts the settings.
-    ///
-    /// # Errors
-    /// A message with the name of the invalid setting and the error that its S3 operation would
-    /// return. Checks that depend on the store's state are not made.
-    pub fn to_s3(&self) -> Result<S3Configuration, String> {
-        fn named<T>(name: &str, result: Option<Result<T, S3Error>>) -> Result<Option<T>, String> {
+    /// Checks that depend on the store's state are not made.
+    pub fn to_s3(&self) -> Result<S3Configuration, InvalidSetting> {
+        fn named<T>(
+            name: &'static str,
+            result: Option<Result<T, S3Error>>,
+        ) -> Result<Option<T>, InvalidSetting> {
             let result = result.transpose();
-            result.map_err(|error| format!("`{name}`: {}", error.text()))
+            result.map_err(|error| InvalidSetting { name, error })
         }
         let tags = self.tags.clone().map(|it| TagSet::new(it, Tagged::Bucket));
         Ok(S3Configuration {

@@ -50,7 +50,7 @@ pub(super) fn max_size<'de, D: Deserializer<'de>>(
     }
     let size = value.deserialize_any(Quantity {
         expected: "a size like \"500GiB\", or \"off\"",
-        parse: crate::text::units::size,
+        parse: |text| Ok(crate::text::units::size(text)?),
     });
     let size = size.map_err(|error| D::Error::custom(error.message()))?;
     Ok(Some(OrOff(Some(size))))

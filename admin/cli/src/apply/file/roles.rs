@@ -182,7 +182,7 @@ impl ClusterFile {
 fn max_session<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
     let seconds = deserializer.deserialize_any(Quantity {
         expected: "a duration like \"4h\"",
-        parse: units::seconds,
+        parse: |text| Ok(units::seconds(text)?),
     })?;
     match u32::try_from(seconds) {
         Ok(seconds) if MAX_SESSION_SECONDS.contains(&seconds) => Ok(Some(seconds)),

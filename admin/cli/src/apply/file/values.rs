@@ -80,7 +80,7 @@ impl Visitor<'_> for Quantity {
 pub(super) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let size = Quantity {
         expected: "a size like 4096 or \"500GiB\"",
-        parse: units::size,
+        parse: |text| Ok(units::size(text)?),
     };
     deserializer.deserialize_any(size).map(Some)
 }

@@ -100,8 +100,8 @@ impl Hosts {
         let options = postgres_url::options(url);
         let options_by_host =
             options.ok_or_else(|| OpenError::Address(postgres_url::shown(url)))?;
-        let options_by_host =
-            postgres_url::with_tls(url, options_by_host).map_err(OpenError::Unsafe)?;
+        let options_by_host = postgres_url::with_tls(url, options_by_host)
+            .map_err(|error| OpenError::Unsafe(error.to_string()))?;
         let options_by_host = options_by_host
             .into_iter()
             .map(|one| one.disable_statement_logging());
