@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::engine::Engine;
 use crate::engine::sqlite::journaling::JournalChange;
+use crate::error::JournalNotRunning;
 use crate::handle::Metadata;
 use crate::recovery::image::{HeaderInfo, ImageError, dump};
 use crate::recovery::journal::{JournalConfig, JournalSize, JournalStatus};
@@ -40,8 +41,9 @@ impl Metadata {
     /// drives are not an error: the journal is then stopped, and refuses commits until there are
     /// enough.
     #[boxed]
-    pub async fn start_journal(&self, config: JournalConfig) -> Result<(), String> {
-        self.inner.engine.start_journal(config).await
+    pub async fn start_journal(&self, config: JournalConfig) -> Result<(), JournalNotRunning> {
+        let started = self.inner.engine.start_journal(config).await;
+        started.map_err(JournalNotRunning::CannotStart)
     }
 
     /// Returns the journal's status, or `None` if there is no journal.
@@ -73,11 +75,12 @@ impl Metadata {
     /// # Errors
     /// The reason why the journal is still stopped.
     #[boxed]
-    pub async fn continue_journal_without(&self, drive: DriveId) -> Result<(), String> {
+    pub async fn continue_journal_without(&self, drive: DriveId) -> Result<(), JournalNotRunning> {
         let change = JournalChange::DeclareLost(drive);
-        match self.change_journal(change, IMAGE_TIMEOUT).await? {
+        let is_complete = self.change_journal(change, IMAGE_TIMEOUT).await;
+        match is_complete.map_err(JournalNotRunning::Stopped)? {
             true => Ok(()),
-            false => Err("the metadata journal is still being copied to the drives".to_owned()),
+            false => Err(JournalNotRunning::Copying),
         }
     }
 
