@@ -95,7 +95,8 @@ function change(history) {
         name: "size",
         label: "Size limit",
         value: settings.max_bytes ? exact(settings.max_bytes) : "",
-        hint: "While history alone holds this much, new objects are refused. Such as 500 GiB. If empty, the byte quotas apply.",
+        hint:
+          "While history alone holds this much, new objects are refused. Such as 500 GiB. If empty, the byte quotas apply.",
       },
       {
         name: "feed",
