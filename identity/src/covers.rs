@@ -221,7 +221,7 @@ impl Part<'_> {
         }
     }
 
-    /// Whether it is certain that no action or resource of this part is in the granter's `set`.
+    /// True only if no action or resource of this part is in the granter's `set`.
     fn is_outside(self, set: &PatternSet, granter: &Granter<'_>) -> bool {
         if set.is_negated {
             self.is_within_one(&set.patterns, granter)

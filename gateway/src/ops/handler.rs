@@ -23,7 +23,7 @@ pub(super) struct Handler {
     /// The gateway. Its data buffers count against this client's share of the memory budget.
     gateway: Gateway,
     pub(super) request: Arc<Request>,
-    /// Who made this request's writes and why, for the log of object changes. Empty for reads.
+    /// The author and cause of this request's writes, for the change log. Empty for reads.
     pub(super) origin: Origin,
     /// The commit mode that the request asks for: how many other regions must have a write before
     /// it is acknowledged. The storage policy may require more.

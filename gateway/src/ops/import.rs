@@ -27,7 +27,7 @@ use overlay::KeyWrite;
 /// Number of keys of one DeleteObjects request that are imported concurrently.
 const CONCURRENT_KEYS: usize = 8;
 
-/// What to import from the source before a client writes to a key.
+/// The data to import from the source before a client writes to a key.
 #[derive(Clone, Copy)]
 pub enum CopyUp<'a> {
     /// The key's current version.

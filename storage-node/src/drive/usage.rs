@@ -119,7 +119,7 @@ impl Segment {
         self.needed_bytes() * 2 < self.len
     }
 
-    /// Whether it is certain that none of the segment's records is needed.
+    /// True only if none of the segment's records is needed.
     pub(super) fn is_dead(&self) -> bool {
         self.needed_bytes() == 0 && self.tombstones.count == self.tombstones.sample.len() as u64
     }
