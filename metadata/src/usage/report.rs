@@ -26,34 +26,58 @@ pub enum Audience {
 /// `$2` is the length of the periods, `$3` and `$4` the range of accounts, and `$5` the bucket. `$6`
 /// is a grouping or `time`. `$7` hides the callers from other accounts, which have ARNs. `$8` is the
 /// last period, and `$9` the divisor of the averages.
-static SUMS: ListSql = ListSql::new(
-    &[Number("start_ms")],
-    concat!(
-        "SELECT start_ms, id, COALESCE((SELECT name FROM accounts WHERE account_id = id), last_name), bucket, \
-         user_name, access_key, requests, client_errors, server_errors, throttled, received, sent, stored, raw, \
-         average_stored, average_raw FROM (SELECT \
-         CASE WHEN $6 = 'time' THEN start_ms ELSE 0 END AS start_ms, \
-         CASE WHEN $6 = 'time' THEN '' ELSE account_id END AS id, \
-         CASE WHEN $6 = 'bucket' THEN bucket ELSE '' END AS bucket, \
-         CASE WHEN $6 NOT IN ('user', 'key') THEN '' \
-         WHEN $7 = 1 AND user_name LIKE 'arn:%' THEN '(other accounts)' ELSE user_name END AS user_name, \
-         CASE WHEN $6 <> 'key' OR $7 = 1 AND user_name LIKE 'arn:%' THEN '' ELSE access_key END AS access_key, \
-         MAX(account_name) AS last_name, CAST(SUM(requests) AS BIGINT) AS requests, \
-         CAST(SUM(client_errors) AS BIGINT) AS client_errors, CAST(SUM(server_errors) AS BIGINT) AS server_errors, \
-         CAST(SUM(throttled) AS BIGINT) AS throttled, CAST(SUM(received_bytes) AS BIGINT) AS received, \
-         CAST(SUM(sent_bytes) AS BIGINT) AS sent, \
-         CAST(SUM(CASE WHEN start_ms = $8 THEN stored_bytes ELSE 0 END) AS BIGINT) AS stored, \
-         CAST(SUM(CASE WHEN start_ms = $8 THEN raw_bytes ELSE 0 END) AS BIGINT) AS raw, \
-         CAST(SUM(stored_bytes) / $9 AS BIGINT) AS average_stored, CAST(SUM(raw_bytes) / $9 AS BIGINT) AS average_raw ",
-        "FROM (SELECT start_ms, account_id, account_name, bucket, user_name, access_key, requests, client_errors, \
-         server_errors, throttled, received_bytes, sent_bytes, 0 AS stored_bytes, 0 AS raw_bytes FROM usage_traffic \
-         WHERE period_ms = $2 AND start_ms {IN_LIST} AND account_id BETWEEN $3 AND $4 \
-         UNION ALL SELECT start_ms, account_id, account_name, bucket, '', '', 0, 0, 0, 0, 0, 0, stored_bytes, raw_bytes \
-         FROM usage_space WHERE $2 = 86400000 AND $6 NOT IN ('user', 'key') AND stored_bytes > 0 \
-         AND start_ms {IN_LIST} AND account_id BETWEEN $3 AND $4) AS everything ",
-        "WHERE COALESCE(bucket = $5, true) GROUP BY 1, 2, 3, 4, 5) AS sums \
-         ORDER BY average_stored DESC, requests DESC, id, bucket, user_name, access_key LIMIT $10"
-    ),
+///
+/// A year can have millions of rows, and grouping them by expressions is slow. So each table is
+/// first summed by the plain columns `$group`, and the traffic also by `$and_caller`. `$place` and
+/// `$caller` select those columns, and constants for the others.
+macro_rules! sums {
+    ($place:literal, $group:literal, $caller:literal, $and_caller:literal) => {
+        ListSql::new(&[Number("start_ms")], concat!(
+            "SELECT start_ms, id, COALESCE((SELECT name FROM accounts WHERE account_id = id), last_name), bucket, \
+             user_name, access_key, requests, client_errors, server_errors, throttled, received, sent, stored, raw, \
+             average_stored, average_raw FROM (SELECT \
+             CASE WHEN $6 = 'time' THEN start_ms ELSE 0 END AS start_ms, \
+             CASE WHEN $6 = 'time' THEN '' ELSE account_id END AS id, \
+             CASE WHEN $6 = 'bucket' THEN bucket ELSE '' END AS bucket, \
+             CASE WHEN $6 NOT IN ('user', 'key') THEN '' \
+             WHEN $7 = 1 AND user_name LIKE 'arn:%' THEN '(other accounts)' ELSE user_name END AS user_name, \
+             CASE WHEN $6 <> 'key' OR $7 = 1 AND user_name LIKE 'arn:%' THEN '' ELSE access_key END AS access_key, \
+             MAX(account_name) AS last_name, CAST(SUM(requests) AS BIGINT) AS requests, \
+             CAST(SUM(client_errors) AS BIGINT) AS client_errors, CAST(SUM(server_errors) AS BIGINT) AS server_errors, \
+             CAST(SUM(throttled) AS BIGINT) AS throttled, CAST(SUM(received_bytes) AS BIGINT) AS received, \
+             CAST(SUM(sent_bytes) AS BIGINT) AS sent, \
+             CAST(SUM(last_stored) AS BIGINT) AS stored, \
+             CAST(SUM(last_raw) AS BIGINT) AS raw, \
+             CAST(SUM(stored_bytes) / $9 AS BIGINT) AS average_stored, CAST(SUM(raw_bytes) / $9 AS BIGINT) AS average_raw ",
+            "FROM (SELECT ", $place, ", ", $caller, ", MAX(account_name) AS account_name, SUM(requests) AS requests, \
+             SUM(client_errors) AS client_errors, SUM(server_errors) AS server_errors, SUM(throttled) AS throttled, \
+             SUM(received_bytes) AS received_bytes, SUM(sent_bytes) AS sent_bytes, \
+             0 AS stored_bytes, 0 AS raw_bytes, 0 AS last_stored, 0 AS last_raw FROM usage_traffic \
+             WHERE period_ms = $2 AND start_ms {IN_LIST} AND account_id BETWEEN $3 AND $4 AND COALESCE(bucket = $5, true) \
+             GROUP BY ", $group, $and_caller,
+            " UNION ALL SELECT ", $place, ", '', '', MAX(account_name), 0, 0, 0, 0, 0, 0, SUM(stored_bytes), SUM(raw_bytes), \
+             SUM(CASE WHEN start_ms = $8 THEN stored_bytes ELSE 0 END), SUM(CASE WHEN start_ms = $8 THEN raw_bytes ELSE 0 END) \
+             FROM usage_space WHERE $2 = 86400000 AND $6 NOT IN ('user', 'key') AND stored_bytes > 0 \
+             AND start_ms {IN_LIST} AND account_id BETWEEN $3 AND $4 AND COALESCE(bucket = $5, true) \
+             GROUP BY ", $group, ") AS everything GROUP BY 1, 2, 3, 4, 5) AS sums \
+             ORDER BY average_stored DESC, requests DESC, id, bucket, user_name, access_key LIMIT $10"
+        ))
+    };
+}
+
+/// For time and accounts. It sums in the order of the primary keys, which needs no sort.
+static BY_PERIOD: ListSql = sums!(
+    "start_ms, account_id, '' AS bucket",
+    "start_ms, account_id",
+    "'' AS user_name, '' AS access_key",
+    ""
+);
+/// For buckets, users and keys.
+static BY_BUCKET: ListSql = sums!(
+    "CAST(0 AS BIGINT) AS start_ms, account_id, bucket",
+    "bucket, account_id",
+    "user_name, access_key",
+    ", user_name, access_key"
 );
 const _: () = assert!(DAY_MS == 86_400_000);
 
@@ -114,7 +138,11 @@ async fn sums(
         divisor,
         MAX_ROWS + 1
     ];
-    tx.fetch(SUMS.text(tx.dialect()), values).await
+    let sql = match by {
+        "time" | "account" => &BY_PERIOD,
+        _ => &BY_BUCKET,
+    };
+    tx.fetch(sql.text(tx.dialect()), values).await
 }
 
 fn read_row(row: &Row) -> Result<UsageRow> {
