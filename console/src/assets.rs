@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = files![
     "access/explain.js",
     "access/grants.js",
     "access/keys.js",
+    "access/personal_keys.js",
     "access/policy_editor.js",
     "access/providers.js",
     "access/roles.js",

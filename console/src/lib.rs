@@ -14,6 +14,7 @@ mod error;
 mod forward;
 mod jobs;
 mod listing;
+mod personal_keys;
 mod policies;
 mod providers;
 mod request;
@@ -135,7 +136,7 @@ impl Console {
         let method = request.head.method.clone();
         match (method.as_str(), path) {
             ("POST", "session") => return self.sign_in(&request, body).await,
-            ("GET", "providers") => return self.providers().await,
+            ("GET", "providers") => return self.providers(&request).await,
             ("POST", "providers") => return self.begin_sign_in(body).await,
             _ => {}
         }
@@ -149,6 +150,9 @@ impl Console {
             ("GET", "shares") => self.shares(user, &request).await,
             ("POST", "shares") => self.share(&session, &request, body).await,
             ("DELETE", "shares") => self.revoke(user, &request).await,
+            ("GET", "keys") => self.personal_keys(user, &request).await,
+            ("POST", "keys") => self.create_personal_key(user, &request, body).await,
+            ("DELETE", "keys") => self.revoke_personal_key(user, &request).await,
             ("GET", "jobs") => self.jobs(user).await,
             ("POST", "jobs") => self.start_job(user, &request, body).await,
             ("DELETE", "jobs") => self.end_job(user, &request).await,
@@ -207,6 +211,9 @@ fn operation(method: &Method, path: &str) -> &'static str {
         ("GET", "shares") => "ListShares",
         ("POST", "shares") => "CreateShare",
         ("DELETE", "shares") => "RevokeShare",
+        ("GET", "keys") => "ListPersonalKeys",
+        ("POST", "keys") => "CreatePersonalKey",
+        ("DELETE", "keys") => "RevokePersonalKey",
         ("GET", "jobs") => "ListJobs",
         ("POST", "jobs") => "StartJob",
         ("DELETE", "jobs") => "EndJob",

@@ -20,8 +20,10 @@ struct Start {
 
 impl Console {
     /// Returns the provider names for the sign-in page.
-    pub(crate) async fn providers(&self) -> Reply {
-        Ok(json(&self.parts.iam.console_providers().await?))
+    pub(crate) async fn providers(&self, request: &ApiRequest) -> Reply {
+        let id = request.parameter("id");
+        let names = self.parts.iam.console_providers(id.as_deref()).await?;
+        Ok(json(&names))
     }
 
     pub(crate) async fn begin_sign_in(&self, body: Body) -> Reply {

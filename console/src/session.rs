@@ -180,8 +180,8 @@ impl Console {
         )
     }
 
-    /// Ends the session. Temporary credentials are revoked too, which invalidates their share
-    /// links.
+    /// Ends the session. Temporary credentials are revoked too, but not the personal keys and the
+    /// link signer that they created.
     pub(crate) async fn sign_out(&self, session: &Session) -> Reply {
         let identity = &session.user.key.identity;
         if identity.session.is_some() {
@@ -305,7 +305,7 @@ impl Console {
     }
 }
 
-fn session_ended() -> ConsoleError {
+pub(crate) fn session_ended() -> ConsoleError {
     ConsoleError::signed_out("Your session has ended. Sign in again.")
 }
 
@@ -325,6 +325,6 @@ fn secret_binding(token: &str, user: &User) -> String {
     hash(&[token, &user.secret])
 }
 
-fn hash(parts: &[&str]) -> String {
+pub(crate) fn hash(parts: &[&str]) -> String {
     hex::encode(Sha256::digest(parts.join("\n")))
 }

@@ -7,6 +7,7 @@ import { currentRoute, href } from "./lib/router.js";
 import { button, empty, errorNotice } from "./lib/ui.js";
 import { accessPage, holderPage, sessionsPage } from "./access/users.js";
 import { explainPage } from "./access/explain.js";
+import { personalKeysPage } from "./access/personal_keys.js";
 import { diffPage } from "./history/diff.js";
 import { historyPage } from "./history/page.js";
 import { pastFolderPage, pastObjectPage } from "./history/past.js";
@@ -47,6 +48,7 @@ const SECTIONS = [
     },
   },
   { title: "Share links", symbol: "link", pages: { shares: sharesPage } },
+  { title: "My keys", symbol: "lock", needs: [], or: () => session.is_temporary, pages: { keys: personalKeysPage } },
   { title: "Usage", symbol: "chart", needs: ["GetSpace"], or: mayReadUsage, pages: { usage: usagePage } },
   { title: "Storage policies", symbol: "layers", needs: ["ListStoragePolicies"], pages: { storage: storagePage } },
   { title: "Topology", symbol: "topology", needs: ["GetTopology"], pages: { topology: topologyPage } },
@@ -98,7 +100,7 @@ async function signOut() {
   // It ends the browser's session even if another tab has signed in with another key.
   delete OWN_PAGE["x-holdfast-key"];
   await api("DELETE", "session");
-  location.replace(location.pathname);
+  location.replace(location.pathname + location.search);
 }
 
 function frame() {

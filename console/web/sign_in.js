@@ -1,6 +1,6 @@
 // The sign-in page. The secret is sent once and kept nowhere.
 
-import { api } from "./lib/api.js";
+import { api, withQuery } from "./lib/api.js";
 import { field, valuesOf } from "./lib/dialog.js";
 import { fill, h } from "./lib/dom.js";
 import { currentRoute } from "./lib/router.js";
@@ -8,6 +8,10 @@ import { button, errorNotice } from "./lib/ui.js";
 
 /** The name of a sign-in through a provider in `sessionStorage`, while the browser is at the provider. */
 const PENDING = "holdfast-sign-in";
+
+/** The id of the provider in an account's own sign-in address. That address is also the provider's redirect URI. */
+const ownProvider = new URLSearchParams(location.search).get("provider");
+const address = location.origin + withQuery(location.pathname, { provider: ownProvider });
 
 /** Resolves with the session: that of a provider or a one-time link, the existing one, or one that the user starts. */
 export async function signIn() {
@@ -23,22 +27,27 @@ export async function signIn() {
   }
 }
 
-async function goToProvider(provider) {
-  const redirect_uri = location.origin + location.pathname;
-  const { url, state, verifier } = await api("POST", "providers", { body: { provider, redirect_uri } });
-  sessionStorage.setItem(PENDING, JSON.stringify({ state, page: location.hash, provider, verifier, redirect_uri }));
+async function goToProvider(name) {
+  const body = { provider: ownProvider ?? name, redirect_uri: address };
+  const { url, state, verifier } = await api("POST", "providers", { body });
+  sessionStorage.setItem(PENDING, JSON.stringify({ state, page: location.hash, name, verifier, ...body }));
   location.assign(url);
 }
 
 /** The state proves that this tab began the sign-in. Otherwise a link could sign the user in as someone else. */
 async function finishAtProvider(returned) {
-  const { state, page = "", ...body } = JSON.parse(sessionStorage.getItem(PENDING)) ?? {};
+  const { state, page = "", name, ...body } = JSON.parse(sessionStorage.getItem(PENDING)) ?? {};
   sessionStorage.removeItem(PENDING);
-  history.replaceState(null, "", location.pathname + page);
+  history.replaceState(null, "", address + page);
   if (state && returned.has("error")) {
     throw new Error(`The provider refused the sign-in: ${returned.get("error_description") ?? returned.get("error")}`);
   }
   if (state !== returned.get("state")) throw new Error("This sign-in was not started in this tab. Start again.");
+  // An account's provider could pass the browser on to another provider, and would then be sent that one's code.
+  const issuer = returned.get("iss")?.replace(/^\w+:\/\/|\/+$/g, "").toLowerCase();
+  if (body.redirect_uri !== address || ownProvider && issuer && issuer !== name.toLowerCase()) {
+    throw new Error("The response came from another provider than the one that you chose. Start again.");
+  }
   return await api("POST", "session", { body: { ...body, code: returned.get("code") } });
 }
 
@@ -46,9 +55,9 @@ async function finishAtProvider(returned) {
 function providerButtons(onerror) {
   const box = h("div.stack", { hidden: true });
   const offer = (provider) => button(`Sign in with ${provider}`, () => goToProvider(provider).catch(onerror));
-  api("GET", "providers").then((all) => {
+  api("GET", "providers", { query: { id: ownProvider } }).then((all) => {
     fill(box, all.map(offer), h("small.muted", "Or use an access key:")).hidden = all.length === 0;
-  }, () => {});
+  }, (error) => ownProvider && onerror(error));
   return box;
 }
 

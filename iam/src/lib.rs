@@ -47,7 +47,9 @@ pub use self::policies::{NewPolicy, PolicyInfo, PolicyScope};
 pub use self::providers::provider_name;
 pub use self::rights::{AuditNotes, Connection};
 pub use self::roles::{MAX_SESSION_SECONDS, NewRole, RoleUpdate, account_trust};
-pub use self::sessions::{AssumeRole, ListedSession, SessionSelector, TemporaryCredentials};
+pub use self::sessions::{
+    AssumeRole, ListedSession, PersonalKeys, SessionSelector, TemporaryCredentials,
+};
 use crate::oidc::Issuers;
 
 /// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt
@@ -108,6 +110,16 @@ impl Iam {
     /// Returns the clock by which keys and sessions expire.
     pub const fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
+    }
+
+    /// Refuses a feature that an older release would mishandle, while that release may still run.
+    async fn check_upgraded(&self, features: &str) -> Result<()> {
+        if self.metadata.is_upgraded().await? {
+            return Ok(());
+        }
+        Err(IamError::InvalidInput(format!(
+            "{features} are available once the upgrade of the store is finished. Try again when all its processes run the new release."
+        )))
     }
 
     /// Returns a session for `caller` in its own account.

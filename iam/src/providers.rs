@@ -1,7 +1,8 @@
 //! OpenID Connect providers.
 //!
 //! A provider's settings decide whose tokens are trusted, so changing them requires full
-//! permissions in the account.
+//! permissions in the account. An account other than the first chooses only the issuer and the
+//! audiences. The other settings, which open the console and the private network, are the operator's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ pub use holdfast_identity::arn::provider_name;
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider};
-use holdfast_model::oidc::OidcSettings;
+use holdfast_model::oidc::{MAX_KEY_LIFETIME_SECONDS, OidcSettings};
 use holdfast_net::Trust;
 
 use super::error::{IamError, Result};
@@ -41,7 +42,9 @@ impl Session {
         self.authorize(ACTION, &provider.arn())?;
         edit(&mut provider)?;
         self.change(ACTION, &provider.name, || async {
-            let provider = self.checked_provider(provider.clone()).await?;
+            let provider = self
+                .checked_provider(provider.clone(), OidcSettings::default())
+                .await?;
             self.check_name_is_free::<OidcProvider>(&provider.name)
                 .await?;
             let count = self
@@ -74,8 +77,9 @@ impl Session {
         self.list("iam:ListOpenIDConnectProviders", page).await
     }
 
-    /// Changes a provider, authorized as `action`. Sessions stay valid. People who signed in to the
-    /// console through the provider get their groups' new policies immediately.
+    /// Changes a provider, authorized as `action`. Sessions stay valid, but a lower key lifetime
+    /// shortens personal ones. People who signed in to the console through the provider get their
+    /// groups' new policies immediately.
     pub async fn update_provider(
         &self,
         action: &str,
@@ -84,8 +88,9 @@ impl Session {
     ) -> Result<OidcProvider> {
         self.change(action, name, || async {
             let mut provider = self.find_provider(action, name).await?;
+            let before = provider.settings.clone();
             edit(&mut provider)?;
-            let provider = self.checked_provider(provider).await?;
+            let provider = self.checked_provider(provider, before).await?;
             Ok((
                 provider.clone(),
                 vec![IamChange::PutProvider(Box::new(provider))],
@@ -165,12 +170,33 @@ impl Session {
     }
 
     /// Validates a provider, and replaces the names of its groups' policies by ARNs.
-    async fn checked_provider(&self, mut provider: OidcProvider) -> Result<OidcProvider> {
+    async fn checked_provider(
+        &self,
+        mut provider: OidcProvider,
+        mut before: OidcSettings,
+    ) -> Result<OidcProvider> {
         if !self.has_full_permissions() {
             return Err(IamError::AccessDenied(
                 "A provider decides who can get credentials. Use a root key, or a user with AdministratorAccess and no Deny."
                     .to_owned(),
             ));
+        }
+        let settings = &provider.settings;
+        before.issuer.clone_from(&settings.issuer);
+        before.audiences.clone_from(&settings.audiences);
+        if !self.caller.account.id.is_first() && *settings != before {
+            return Err(IamError::AccessDenied(
+                "An account sets only the issuer and the audiences of its providers. Ask the store's operator."
+                    .to_owned(),
+            ));
+        }
+        // An older gateway would drop the new settings when it changes the provider.
+        if settings.key_lifetime_seconds.is_some()
+            || settings.private_network
+            || !provider.account.is_first() && settings.console_client.is_some()
+        {
+            let features = "A key lifetime, a private network and sign-in for other accounts";
+            self.iam.check_upgraded(features).await?;
         }
         check_addresses(&provider)?;
         check_names(&provider)?;
@@ -224,10 +250,12 @@ fn check_addresses(provider: &OidcProvider) -> Result<()> {
         .token_file
         .iter()
         .chain(&settings.client_secret_file);
-    if !provider.account.is_first()
-        && (settings.console_client.is_some() || files.clone().next().is_some())
-    {
-        return invalid("Only providers of the first account can sign in to the console or use the gateways' secret files.".to_owned());
+    // The token would go to any address that the account's discovery document names.
+    if !provider.account.is_first() && settings.token_file.is_some() {
+        return invalid("Only providers of the first account can use a token file.".to_owned());
+    }
+    if settings.key_lifetime_seconds > Some(MAX_KEY_LIFETIME_SECONDS) {
+        return invalid("The key lifetime is at most 365 days.".to_owned());
     }
     let is_file_name = |name: &str| {
         !name.starts_with('.')

@@ -1,13 +1,14 @@
 //! Temporary credentials for callers that have a key, and the listing and revocation of all
 //! sessions.
 //!
-//! A session never outlives the key or session that it was obtained with. Its role's permissions
-//! are loaded for each request. Its session policies are fixed at creation, so they can never be
-//! widened.
+//! A session never outlives the key or session that it was obtained with, unless it is
+//! [`personal`]. Its role's permissions are loaded for each request. Its session policies are fixed
+//! at creation, so they can never be widened.
 //!
 //! A session's *parent* is the key, token or session that it was obtained with. The type
 //! [`Session`] is something else: one authenticated request to the IAM service.
 
+mod personal;
 mod tags;
 mod web_identity;
 
@@ -20,8 +21,8 @@ use holdfast_identity::{policy_json, session_token};
 use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
-    ConsoleCredential, IamRole, IamUser, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,
-    SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord, SessionRights,
+    ConsoleCredential, IamRole, IamUser, MAX_PERSONAL_KEYS, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,
+    Personal, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord, SessionRights,
     SessionSource,
 };
 use holdfast_sealing::SessionSalt;
@@ -30,6 +31,7 @@ use super::error::{IamError, Result};
 use super::names::{self, Entity, MAX_USER_NAME_LEN};
 use super::{Connection, Iam, Page, PageRequest, Session, limits, rights};
 use crate::keys::pair::random_id;
+pub use personal::PersonalKeys;
 use tags::{SessionConditions, TAG_SESSION};
 
 pub(super) const HOUR_SECONDS: u32 = 3600;
@@ -111,6 +113,7 @@ pub(super) struct Parent {
     pub(super) source: SessionSource,
     pub(super) session: Option<String>,
     pub(super) expires_ms: Option<u64>,
+    pub(super) personal: Option<Personal>,
 }
 
 impl Iam {
@@ -207,13 +210,20 @@ impl Iam {
             source: parent.source,
             parent_session: parent.session,
             attributes: new.attributes,
+            personal: parent.personal,
             created_ms,
             expires_ms,
         };
         let is_stored = match self.metadata.create_session(session.clone(), salt).await {
             Err(MetadataError::NotFound(_)) => return Err(IamError::revoked()),
+            Err(MetadataError::IamConflict) => return Err(IamError::ConcurrentModification),
             other => other?,
         };
+        if !is_stored && session.personal.is_some() {
+            return Err(IamError::LimitExceeded(format!(
+                "You have {MAX_PERSONAL_KEYS} personal keys. Revoke one that you no longer use."
+            )));
+        }
         if !is_stored {
             return Err(IamError::LimitExceeded(format!(
                 "This key or subject has {MAX_SESSIONS_PER_SOURCE} sessions. Reuse credentials until they expire."
@@ -441,11 +451,13 @@ impl Session {
                 source: session.source,
                 session: Some(session.access_key),
                 expires_ms: Some(session.expires_ms),
+                personal: None,
             },
             None => Parent {
                 source: SessionSource::Key(self.caller.access_key_id.clone()),
                 session: None,
                 expires_ms: self.key_bounds().await?.expires_ms,
+                personal: None,
             },
         })
     }

@@ -33,7 +33,7 @@ def test_the_browser_keeps_no_secret_and_signing_out_ends_the_session(store, tab
 
 
 def test_every_route_needs_a_session(store):
-    for path in ["session", "buckets", "s3", "archive", "shares", "jobs", "policy-check", "admin/v1/status"]:
+    for path in ["session", "buckets", "s3", "archive", "shares", "keys", "jobs", "policy-check", "admin/v1/status"]:
         for method in ["GET", "PUT", "DELETE"]:
             assert fetch(f"{store.console}api/{path}", method, headers=OWN)[0] == 401, (method, path)
 

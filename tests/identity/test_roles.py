@@ -157,6 +157,8 @@ audiences = ["holdfast"]
 console_client = "console"
 subject_claims = ["oid"]
 userinfo = true
+key_lifetime = "30d"
+private_network = true
 groups = {{ "/staff" = ["read-only"] }}
 
 [[role]]
@@ -180,6 +182,7 @@ policies = ["read-write"]
     assert "repo:acme/web:*" in store.admin(f"iam role show {name}")
     exported = store.admin("export")
     assert 'subject_claims = ["oid"]' in exported and "userinfo = true" in exported
+    assert 'key_lifetime = "720h"' in exported and "private_network = true" in exported
     assert f"{provider.url}/realms/A" in exported and 'max_session = "2h"' in exported and apply(exported) == []
 
 

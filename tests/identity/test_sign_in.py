@@ -1,7 +1,8 @@
-"""The console in Chromium: signing in through a provider, and managing roles."""
+"""The console in Chromium: signing in through a provider, personal keys, and managing roles."""
 
 import json
 import os
+import re
 import shutil
 
 import pytest
@@ -15,6 +16,7 @@ from calls import (
     refusal,
     role_arn,
 )
+from issuers import KeyServer
 from lab import fetch, wait
 from lab.browser import Tab, launch
 from playwright.sync_api import expect, sync_playwright
@@ -45,15 +47,15 @@ def offered(store, provider):
     store.admin(f"iam oidc-provider delete {provider.url}")
 
 
-def sign_in(tab, provider, subject, button="Authorize"):
-    tab.page.goto(f"{tab.store.console}#/shares")
+def sign_in(tab, provider, subject, button="Authorize", query=""):
+    tab.page.goto(f"{tab.store.console}{query}#/shares")
     tab.click(f"Sign in with 127.0.0.1:{provider.port}")
     tab.page.get_by_placeholder("sub").fill(subject)
     tab.click(button)
 
 
 @everywhere
-def test_a_person_gets_the_policies_of_their_groups_until_they_sign_out(store, bucket, tab, offered):
+def test_a_person_gets_the_policies_of_their_groups_and_their_links_outlast_the_sign_in(store, bucket, tab, offered):
     offered.add_user("u1", preferred_username="<b>Ann", groups=["viewers", "other"])
     sign_in(tab, offered, "u1")
     expect(tab.page.locator(".who")).to_contain_text("<b>Ann")
@@ -66,11 +68,143 @@ def test_a_person_gets_the_policies_of_their_groups_until_they_sign_out(store, b
     assert fetch(link)[2] == b"content"
     tab.click("Sign out")
     expect(tab.main).to_contain_text("Sign in to Holdfast")
+    assert tab.api("GET", target)[0] == 401 and fetch(link)[2] == b"content"
+    store.admin("iam session revoke --subject u1")
     assert fetch(link)[0] >= 400
     own = [it for it in events(audit_text(store)).values() if it.get("principal", {}).get("subject") == "u1"]
     assert {"SignIn", "DeleteObject", "CreateShare", "SignOut"} <= {it.get("operation") for it in own}
     assert {it["principal"]["name"] for it in own if it.get("operation") == "CreateShare"} == {"<b>Ann"}
     assert "a-client-secret" not in audit_text(store)
+
+
+def new_key(tab, **fields):
+    status, text = tab.api("POST", "keys", {"description": "script", **fields})
+    assert status == 200, text
+    return tuple(json.loads(text)[it] for it in ["access_key", "secret_key", "session_token"])
+
+
+def sessions(store, subject):
+    return json.loads(store.admin(f"--json iam session list --subject {subject}"))["sessions"]
+
+
+def switch_to(tab, provider, subject):
+    tab.click("Sign out")
+    expect(tab.main).to_contain_text("Sign in to Holdfast")
+    sign_in(tab, provider, subject)
+    expect(tab.main).to_contain_text("Share links")
+
+
+@everywhere
+def test_a_personal_key_outlasts_the_sign_in_within_the_bound_and_creates_no_keys(store, bucket, tab, offered):
+    def set_lifetime(text):
+        store.admin(f"iam oidc-provider set {offered.url} --console-client console --client-secret-file client "
+                    f"--group admins=admin --key-lifetime {text}")
+
+    def hours_of(kind):
+        return [round((it["expires_ms"] - it["created_ms"]) / 3_600_000) for it in sessions(store, "boss") if it["kind"] == kind]
+
+    for subject in ["boss", "deputy"]:
+        offered.add_user(subject, groups=["admins"])
+    sign_in(tab, offered, "boss")
+    expect(tab.main).to_contain_text("Share links")
+    first = new_key(tab, seconds=10**9)
+    assert hours_of("personal key") == [12]
+    set_lifetime("30d")
+    tab.open("keys")
+    tab.click("Create key")
+    tab.fill({"What is it for?": "<b>laptop"})
+    tab.click("Create", tab.dialog)
+    tab.click("rclone")
+    lines = dict(re.findall(r"(\w+) = (\S+)", tab.region("Client configuration").locator("code").inner_text()))
+    key = lines["access_key_id"], lines["secret_access_key"], lines["session_token"]
+    tab.click("Done")
+    for _ in range(3):
+        assert tab.api("POST", "shares", {"bucket": bucket, "key": "a", "seconds": 600})[0] == 200
+    assert sorted(hours_of("personal key")) == [12, 720] and hours_of("signer of share links") == [720]
+
+    # The key has all rights in S3, and none that lead to other credentials.
+    switch_to(tab, offered, "deputy")
+    s3, sts = client(store, "s3", key), client(store, "sts", key)
+    s3.put_object(Bucket=bucket, Key="b", Body=b"mine")
+    assert sts.get_caller_identity()["Arn"].endswith("/boss")
+    store.admin(f"iam user create {bucket}")
+    store.admin(f"iam role create {bucket}")
+    assert error_of(client(store, "iam", key).create_access_key, UserName=bucket) == "AccessDenied"
+    assert error_of(sts.assume_role, RoleArn=role_arn(bucket), RoleSessionName="chained") == "AccessDenied"
+    assert error_of(sts.get_session_token) == "AccessDenied"
+    variables = "HOLDFAST_ACCESS_KEY='{}' HOLDFAST_SECRET_KEY='{}' HOLDFAST_SESSION_TOKEN='{}'".format(*key)
+    with pytest.raises(AssertionError, match="only for S3"):
+        store.shell(f"{variables} holdfast admin --endpoint {store.admin_url} iam key create --user {bucket}")
+    assert tab.api("POST", "session", {"access_key": key[0], "secret_key": key[1]})[0] == 401
+
+    # Only its owner sees and revokes it, also in a later sign-in.
+    assert json.loads(tab.api("GET", "keys")[1])["keys"] == [] and tab.api("DELETE", f"keys?id={key[0]}")[0] == 404
+    switch_to(tab, offered, "boss")
+    tab.open("keys")
+    expect(tab.main.locator("tbody tr")).to_have_count(2)
+    expect(tab.main).to_contain_text("<b>laptop")
+    tab.click(f"Revoke {first[0]}")
+    tab.confirm()
+    assert error_of(client(store, "s3", first).list_buckets) == "InvalidToken"
+    for _ in range(19):
+        new_key(tab)
+    assert tab.api("POST", "keys", {"description": "one too many"})[0] == 409
+
+    # A lower bound shortens what exists, and a higher one brings nothing back.
+    set_lifetime("2h")
+    assert set(hours_of("personal key") + hours_of("signer of share links")) == {2}
+    assert s3.get_object(Bucket=bucket, Key="b")["Body"].read() == b"mine"
+    set_lifetime("0")
+    assert "turned off" in tab.api("POST", "keys", {"description": "refused"})[1]
+    set_lifetime("30d")
+    assert error_of(s3.list_buckets) in ["ExpiredToken", "InvalidToken"]
+    last = client(store, "s3", new_key(tab))
+    last.list_buckets()
+    store.admin("iam session revoke --subject boss")
+    assert error_of(last.list_buckets) == "InvalidToken" and sessions(store, "boss") == []
+
+
+@everywhere
+def test_the_operator_opens_the_console_to_an_accounts_provider(store, bucket, tab, offered):
+    created = json.loads(store.admin(f"--json iam account create {bucket}"))
+    root = created["access_key"], created["secret_key"]
+    iam = client(store, "iam", root)
+    client(store, "s3", root).create_bucket(Bucket=f"{bucket}-team")
+    arn = iam.create_open_id_connect_provider(Url=offered.url, ClientIDList=["sts"])["OpenIDConnectProviderArn"]
+    show = f"iam --account {bucket} oidc-provider show {offered.url}"
+    provider_id = json.loads(store.admin(f"--json {show}"))["id"]
+    begin = {"provider": provider_id, "redirect_uri": store.console}
+    tab.page.goto(f"{store.console}?provider={provider_id}")
+    expect(tab.main).to_contain_text("This sign-in address is not valid")
+    assert tab.api("POST", "providers", begin)[0] == 401
+
+    put = f"iam --account {bucket} oidc-provider set {offered.url} --console-client console --client-secret-file client --group staff=admin"
+    store.admin(put)
+    assert "can't be reached" in tab.api("POST", "providers", begin)[1]
+    store.admin(f"{put} --private-network")
+    iam.add_client_id_to_open_id_connect_provider(OpenIDConnectProviderArn=arn, ClientID="other")
+    assert f"/console/?provider={provider_id}" in store.admin(show)
+    assert json.loads(tab.api("GET", "providers")[1]) == [f"127.0.0.1:{offered.port}"]
+
+    # The first account has a provider of the same issuer, whose groups don't apply here.
+    offered.add_user("member", groups=["staff", "admins"])
+    tab.page.goto("about:blank")
+    sign_in(tab, offered, "member", query=f"?provider={provider_id}")
+    expect(tab.page.locator(".who")).to_contain_text(f"Account {bucket}")
+    assert tab.api("GET", "admin/v1/status")[0] == 403 and tab.api("GET", f"s3?bucket={bucket}&key=a")[0] == 403
+    s3 = client(store, "s3", new_key(tab))
+    assert [it["Name"] for it in s3.list_buckets()["Buckets"]] == [f"{bucket}-team"]
+
+    # The exception for the private network covers no redirect, and this server's keys are behind one.
+    with KeyServer() as redirecting:
+        team = f"iam --account {bucket} oidc-provider"
+        assert "responded with 302" in store.admin(f"{team} set {redirecting.url} --audience a --private-network 2>&1")
+        store.admin(f"{team} delete {redirecting.url}")
+
+    store.admin(f"iam --account {bucket} oidc-provider set {offered.url} --audience sts")
+    assert error_of(s3.list_buckets) in ["ExpiredToken", "InvalidToken"]
+    assert tab.api("GET", f"s3?bucket={bucket}-team")[0] == 403 and tab.api("GET", f"providers?id={provider_id}")[0] == 404
+    iam.delete_open_id_connect_provider(OpenIDConnectProviderArn=arn)
 
 
 def test_a_signed_in_person_can_delete_a_folder(store, bucket, tab, offered):

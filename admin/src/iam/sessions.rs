@@ -41,9 +41,13 @@ fn temporary_session_view(record: SessionRecord) -> SessionView {
             provider, subject, ..
         } => (None, Some(provider), Some(subject)),
     };
+    let kind = record.personal.map(|it| match it.description {
+        Some(_) => "personal key",
+        None => "signer of share links",
+    });
     SessionView {
         access_key: record.access_key,
-        kind: None,
+        kind: kind.map(str::to_owned),
         arn: record.arn,
         source_key,
         provider,

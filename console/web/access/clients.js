@@ -5,8 +5,8 @@ import { quote } from "../lib/commands.js";
 import { h, patch } from "../lib/dom.js";
 import { copyable } from "../lib/ui.js";
 
-/** For each client: where the text goes, and its lines. */
-function configurations({ access_key, secret_key }, { s3_url, region }) {
+/** For each client: where the text goes, and its lines. Only a personal key has a session token. */
+function configurations({ access_key, secret_key, session_token }, { s3_url, region }) {
   const text = JSON.stringify;
   return {
     "aws": ["Add this to ~/.aws/config, then run aws --profile holdfast s3 ls s3://BUCKET/", [
@@ -15,6 +15,7 @@ function configurations({ access_key, secret_key }, { s3_url, region }) {
       `region = ${region}`,
       `aws_access_key_id = ${access_key}`,
       `aws_secret_access_key = ${secret_key}`,
+      session_token && `aws_session_token = ${session_token}`,
       "s3 =",
       "  signature_version = s3v4",
       "  addressing_style = path",
@@ -27,6 +28,7 @@ function configurations({ access_key, secret_key }, { s3_url, region }) {
       `region = ${region}`,
       `access_key_id = ${access_key}`,
       `secret_access_key = ${secret_key}`,
+      session_token && `session_token = ${session_token}`,
       "# Remove this line if the user may create buckets.",
       "no_check_bucket = true",
     ]],
@@ -38,6 +40,7 @@ function configurations({ access_key, secret_key }, { s3_url, region }) {
       `    "s3", ${text(region)}, endpoint_url=${text(s3_url)},`,
       `    aws_access_key_id=${text(access_key)},`,
       `    aws_secret_access_key=${text(secret_key)},`,
+      session_token && `    aws_session_token=${text(session_token)},`,
       '    config=Config(signature_version="s3v4",',
       '                  s3={"addressing_style": "path"}))',
     ]],
@@ -46,6 +49,7 @@ function configurations({ access_key, secret_key }, { s3_url, region }) {
       `export AWS_REGION=${quote(region)} AWS_DEFAULT_REGION=${quote(region)}`,
       `export AWS_ACCESS_KEY_ID=${quote(access_key)}`,
       `export AWS_SECRET_ACCESS_KEY=${quote(secret_key)}`,
+      session_token && `export AWS_SESSION_TOKEN=${quote(session_token)}`,
     ]],
   };
 }
@@ -62,7 +66,7 @@ export function clientSetup(key) {
     patch(
       box,
       h("div.segments", Object.keys(all).map(tab)),
-      copyable(lines.join("\n"), "the configuration"),
+      copyable(lines.filter((it) => it !== undefined).join("\n"), "the configuration"),
       h("small.muted", hint),
     );
   }

@@ -69,19 +69,24 @@ function create(user) {
       holdfast("iam", "key", "create", { user, description, expires: days && `${days}d` }),
     run: ({ description, days }) =>
       change({ change: "create-key", user, description, expires_ms: days ? now() + days * 86400000 : null }),
-    then({ access_key, secret_key }) {
-      inform(
-        "The new key",
-        notice("warning", "Copy the secret now", "It can't be shown again."),
-        facts(["Access key", copyable(access_key, "the access key")], [
-          "Secret key",
-          copyable(secret_key, "the secret key"),
-        ], ["Endpoint", copyable(session.s3_url, "the endpoint")]),
-        !session.is_s3_url_configured &&
-          h("small.muted", "If clients reach S3 at another address, set ", h("code", "--public-url"), "."),
-        clientSetup({ access_key, secret_key }),
-      );
-      reload();
-    },
+    then: showNewKey,
   });
+}
+
+/** Shows the secret of a new key, with the configurations of clients. */
+export function showNewKey({ access_key, secret_key, session_token }) {
+  inform(
+    "The new key",
+    notice("warning", "Copy the secret now", "It can't be shown again."),
+    facts(
+      ["Access key", copyable(access_key, "the access key")],
+      ["Secret key", copyable(secret_key, "the secret key")],
+      ["Session token", session_token && copyable(session_token, "the session token")],
+      ["Endpoint", copyable(session.s3_url, "the endpoint")],
+    ),
+    !session.is_s3_url_configured &&
+      h("small.muted", "If clients reach S3 at another address, set ", h("code", "--public-url"), "."),
+    clientSetup({ access_key, secret_key, session_token }),
+  );
+  reload();
 }

@@ -4,6 +4,7 @@ import { admin, may } from "../lib/api.js";
 import { holdfast, piped } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
+import { parseSpan, span } from "../lib/format.js";
 import { go } from "../lib/router.js";
 import { button, card, facts } from "../lib/ui.js";
 import { change } from "./keys.js";
@@ -50,7 +51,12 @@ function groupLines(groups = {}) {
   return Object.entries(groups).flatMap(([group, policies]) => policies.map((it) => `${group}=${it.split("/").pop()}`));
 }
 
+function lifetimeText({ key_lifetime_seconds: seconds }) {
+  return seconds === 0 ? "0" : span(seconds);
+}
+
 function settingsOf(values) {
+  const lifetime = values.key_lifetime.trim();
   const groups = new Map();
   for (const line of values.groups.split("\n").map((it) => it.trim()).filter(Boolean)) {
     const [, group, policy] = /^(.+)=([^=]+)$/.exec(line) ?? [];
@@ -65,13 +71,14 @@ function settingsOf(values) {
     groups: Object.fromEntries(groups),
     ca: values.ca.trim() || null,
     userinfo: values.userinfo,
+    key_lifetime_seconds: lifetime === "0" ? 0 : lifetime ? parseSpan(lifetime) : null,
   };
 }
 
 function command(issuer, settings) {
   const flags = FIELDS.flatMap((it) => [settings[it.name]].flat().map((value) => ({ [it.flag]: value })));
   const groups = groupLines(settings.groups).map((group) => ({ group }));
-  const others = { userinfo: settings.userinfo, ca: settings.ca && "-" };
+  const others = { userinfo: settings.userinfo, ca: settings.ca && "-", "key-lifetime": lifetimeText(settings) };
   const line = holdfast("iam", "oidc-provider", "set", issuer, ...flags, ...groups, others);
   return settings.ca ? piped(settings.ca, line) : line;
 }
@@ -106,6 +113,12 @@ export function editProvider(old = {}) {
         value: groupLines(old.groups).join("\n"),
         hint: "For the console. One GROUP=POLICY a line.",
       },
+      {
+        name: "key_lifetime",
+        label: "Key lifetime",
+        value: lifetimeText(old),
+        hint: "How long personal keys and share links may last after a sign-in. By default: 12h. 0 turns keys off.",
+      },
       { name: "userinfo", type: "checkbox", label: "Request missing claims from userinfo", value: old.userinfo },
       { name: "ca", type: "textarea", rows: 3, label: "CA certificates (PEM)", value: old.ca ?? "", hint: "Optional." },
     ],
@@ -125,6 +138,7 @@ export function providerCard({ provider }) {
       ["Issuer", name(provider.issuer)],
       ...FIELDS.map((it) => [it.label, shown(textOf(provider[it.name]))]),
       ["Policies of groups", provider.console_client && groupLines(provider.groups).map((it) => h("div", name(it)))],
+      ["Key lifetime", lifetimeText(provider)],
       ["Missing claims", provider.userinfo && "Requested from userinfo"],
       ["CA certificates", provider.ca && "Its own"],
       ["Redirect URI to register", provider.console_client && h("code", location.origin + location.pathname)],

@@ -3,6 +3,9 @@
 //! An account's administrator chooses these addresses, and must not be able to reach the store's
 //! internal network through them. So only providers of the *first account*, which belongs to the
 //! store's operator, may be on private networks or on this machine. No provider may be link-local.
+//!
+//! The operator can make an exception for the host and port of another account's issuer. It covers
+//! neither redirects nor other hosts in the discovery document, because the account controls those.
 
 use std::path::Path;
 
@@ -167,18 +170,28 @@ impl Client<'_> {
             .and_then(|trust| Wire::for_url(&url, trust))
             .map_err(|error| failed(&error))?;
         let is_operator = self.provider.account.is_first();
+        let is_exception = !is_operator && self.is_private_issuer(&url);
         let allowance = Allowance {
-            private: is_operator,
-            loopback: is_operator,
+            private: is_operator || is_exception,
+            loopback: is_operator || is_exception,
             link_local: false,
         };
         let target = (&url, &wire, allowance);
         // The body of a POST can hold the client's secret, which must not follow a redirect.
-        let response = match request.method_ref() == Some(&Method::GET) {
+        let response = match request.method_ref() == Some(&Method::GET) && !is_exception {
             true => fetch_following(target, request, body, Credentials::FirstOrigin).await,
             false => fetch(target, request, body).await,
         };
         response.map_err(|error| failed(&error))
+    }
+
+    /// Returns whether `url` is at the issuer's host and port, and the operator lets those be private.
+    fn is_private_issuer(&self, url: &HttpUrl) -> bool {
+        let settings = &self.provider.settings;
+        settings.private_network
+            && check_url(&settings.issuer).is_ok_and(|issuer| {
+                issuer.host().eq_ignore_ascii_case(url.host()) && issuer.port() == url.port()
+            })
     }
 
     /// Reads a secret file. It is read for each use, because Kubernetes rotates its tokens.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_identity::{
-    AccessPolicy, Account, AccountId, GrantedPolicy, Identity, PolicyKind, TrustedRole,
-    evaluate_identity, evaluate_web_identity,
+    AccessPolicy, AccountId, GrantedPolicy, Identity, PolicyKind, TrustedRole, evaluate_identity,
+    evaluate_web_identity,
 };
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::{OidcProvider, SessionAttributes, SessionRights, SessionSource};
@@ -100,12 +100,28 @@ impl Iam {
         Ok((credentials, provider, claims))
     }
 
-    /// Returns the names of the providers that the console offers for sign-in.
+    /// Returns the names of the providers that the console offers for sign-in: those of the first
+    /// account, or else the one with this `id`. Anyone may ask, so another account's provider is
+    /// revealed only to those who know its random id.
     ///
     /// # Errors
-    /// If the metadata fails.
+    /// If the console is not open to a provider with that id, or the metadata fails.
     #[boxed]
-    pub async fn console_providers(&self) -> Result<Vec<String>> {
+    pub async fn console_providers(&self, id: Option<&str>) -> Result<Vec<String>> {
+        if let Some(id) = id {
+            let missing = || {
+                IamError::NoSuchEntity(
+                    "This sign-in address is not valid. Ask an administrator for the current one."
+                        .to_owned(),
+                )
+            };
+            return Ok(vec![
+                self.console_provider_by_id(id)
+                    .await?
+                    .ok_or_else(missing)?
+                    .name,
+            ]);
+        }
         let all = self.metadata.iam_list::<OidcProvider>(
             AccountId::FIRST,
             "/",
@@ -119,13 +135,13 @@ impl Iam {
         Ok(offered.map(|it| it.name).collect())
     }
 
-    /// Begins a sign-in to the console.
+    /// Begins a sign-in to the console. `provider` is an id, or a name in the first account.
     ///
     /// # Errors
     /// If the provider does not exist or can't be reached.
     #[boxed]
     pub async fn begin_sign_in(&self, provider: &str, redirect_uri: &str) -> Result<Authorization> {
-        let provider = self.provider(AccountId::FIRST, provider).await?;
+        let provider = self.console_provider(provider).await?;
         Ok(self.issuers.authorization(&provider, redirect_uri).await?)
     }
 
@@ -142,7 +158,7 @@ impl Iam {
         (random, seconds): (&str, u32),
         connection: &Connection,
     ) -> Result<TemporaryCredentials> {
-        let provider = self.provider(AccountId::FIRST, provider).await?;
+        let provider = self.console_provider(provider).await?;
         let claims = self.issuers.redeem(&provider, code).await?;
         connection
             .trail
@@ -173,9 +189,11 @@ impl Iam {
             .flat_map(|it| claims.all.values(it))
             .next();
         let name = format!("{:.64}", display_name.as_deref().unwrap_or(&claims.subject));
+        let account = self.metadata.account(provider.account).await?;
+        let account = account.ok_or_else(IamError::revoked)?.account();
         let identity = Identity {
             user: Some(provider.user(&claims.subject, &name)),
-            ..Identity::root(Account::first(), "")
+            ..Identity::root(account, "")
         };
         let attributes = tags::from_token(claims.all.clone())?;
         if !attributes.tags.is_empty() {
@@ -244,6 +262,22 @@ impl Iam {
         Ok((provider, claims))
     }
 
+    async fn console_provider(&self, id_or_name: &str) -> Result<OidcProvider> {
+        match self.console_provider_by_id(id_or_name).await? {
+            Some(provider) => Ok(provider),
+            None => self.provider(AccountId::FIRST, id_or_name).await,
+        }
+    }
+
+    async fn console_provider_by_id(&self, id: &str) -> Result<Option<OidcProvider>> {
+        // PostgreSQL refuses text with a NUL.
+        if !id.bytes().all(|it| it.is_ascii_alphanumeric()) {
+            return Ok(None);
+        }
+        let found = self.metadata.iam_by_id::<OidcProvider>(id).await?;
+        Ok(found.filter(|it| it.settings.console_client.is_some()))
+    }
+
     async fn provider(&self, account: AccountId, issuer: &str) -> Result<OidcProvider> {
         let found = self
             .metadata
@@ -267,5 +301,6 @@ fn parent(provider: &OidcProvider, claims: &Claims) -> Parent {
         },
         session: None,
         expires_ms: None,
+        personal: None,
     }
 }

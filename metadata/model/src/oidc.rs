@@ -4,6 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// The default key lifetime equals the length of a sign-in. So unless the operator raises it, nobody
+/// keeps access for longer than a sign-in gives it.
+const DEFAULT_KEY_LIFETIME_SECONDS: u32 = 12 * 3600;
+
+/// The longest key lifetime.
+pub const MAX_KEY_LIFETIME_SECONDS: u32 = 365 * 24 * 3600;
+
 /// The settings of an [`OidcProvider`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -37,4 +44,25 @@ pub struct OidcSettings {
     /// Maps each group in a person's `groups_claim` to the ARNs of the policies that its members
     /// get.
     pub groups: BTreeMap<String, Vec<String>>,
+    /// For how long after a sign-in to the console its personal keys and share links may last. 0
+    /// turns personal keys off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_lifetime_seconds: Option<u32>,
+    /// Whether the issuer's own host and port may be on a private network or on this machine. The
+    /// providers of the first account don't need this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub private_network: bool,
+}
+
+impl OidcSettings {
+    /// Returns the key lifetime in force, which is 0 if the console does not use the provider.
+    pub fn key_lifetime_ms(&self) -> u64 {
+        let seconds = self
+            .key_lifetime_seconds
+            .unwrap_or(DEFAULT_KEY_LIFETIME_SECONDS);
+        match self.console_client {
+            Some(_) => u64::from(seconds) * 1000,
+            None => 0,
+        }
+    }
 }

@@ -32,6 +32,7 @@ pub use records::{
 };
 pub use rule_authors::{Author, AuthoredKey};
 pub use secrets::{PlainReason, SecretFault, SecretsReport};
+pub use sessions::personal::{MAX_PERSONAL_KEYS, Personal};
 pub use sessions::{
     MAX_SESSIONS_PER_SOURCE, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord,
     SessionRights, SessionSource,

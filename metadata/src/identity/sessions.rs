@@ -9,6 +9,7 @@
 //! rows.
 
 mod methods;
+pub(super) mod personal;
 
 use std::collections::BTreeMap;
 
@@ -19,13 +20,14 @@ use holdfast_sealing::SessionSalt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use self::personal::Personal;
 use super::keys::key_is_enabled;
 use super::writes;
 use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
 use crate::handle::MAX_ROWS;
 use crate::identity::console::credentials;
-use crate::sql::{Tx, Value, values};
+use crate::sql::{Row, Tx, Value, values};
 
 /// The start of every session's access key, as at AWS. An imported permanent key may have it too.
 pub const SESSION_KEY_PREFIX: &str = "ASIA";
@@ -56,6 +58,9 @@ pub struct SessionRecord {
     /// Its claims and tags.
     #[serde(default)]
     pub attributes: SessionAttributes,
+    /// Set if it outlasts the console sign-in that created it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub personal: Option<Personal>,
 }
 
 /// The values of a session that policies can test.
@@ -206,7 +211,7 @@ macro_rules! is_selected {
 }
 
 /// Stores a session. Returns false, without a change, if its source already has
-/// [`MAX_SESSIONS_PER_SOURCE`] sessions.
+/// [`MAX_SESSIONS_PER_SOURCE`] sessions, or too many personal ones.
 pub(crate) struct CreateSession(pub(crate) SessionRecord, pub(crate) SessionSalt);
 
 #[boxed]
@@ -227,6 +232,11 @@ impl Apply for CreateSession {
         if tx.exists(excess, excess_values).await? {
             return Ok(false);
         }
+        if let Some(origin) = &new.personal
+            && !personal::has_room(tx, new, origin).await?
+        {
+            return Ok(false);
+        }
         check_parents(tx, new).await?;
         remove_expired(tx).await?;
         let holder_id = match &new.rights {
@@ -236,7 +246,8 @@ impl Apply for CreateSession {
         };
         tx.execute(
             "INSERT INTO iam_sessions (session_key, owner_id, holder_id, provider_id, parent_key, parent_session, source, \
-             ends_ms, salt, detail) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT (session_key) DO NOTHING",
+             ends_ms, salt, detail, signed_in_ms, links_of) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12) \
+             ON CONFLICT (session_key) DO NOTHING",
             values![
                 &new.access_key,
                 &new.account.to_string(),
@@ -247,7 +258,9 @@ impl Apply for CreateSession {
                 &source,
                 new.expires_ms,
                 salt.as_str(),
-                &json(new)?
+                &json(new)?,
+                new.personal.as_ref().map(|it| it.signed_in_ms),
+                new.personal.as_ref().and_then(Personal::links_of)
             ],
         )
         .await?;
@@ -355,9 +368,9 @@ async fn delete_with_descendants(
 /// The session with this access key, even if it has expired.
 #[query(lookup)]
 pub async fn session(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<SessionRecord>> {
-    let sql = "SELECT detail FROM iam_sessions WHERE session_key = $1";
+    let sql = "SELECT detail, ends_ms FROM iam_sessions WHERE session_key = $1";
     let row = tx.fetch_one(sql, values![access_key]).await?;
-    row.map(|row| row.json(0)).transpose()
+    row.as_ref().map(read).transpose()
 }
 
 /// A page of the selected sessions that have not expired, by access key.
@@ -370,7 +383,7 @@ pub async fn sessions(
 ) -> Result<Vec<SessionRecord>> {
     let limit = limit.min(MAX_ROWS);
     let sql = concat!(
-        "SELECT detail FROM iam_sessions WHERE ",
+        "SELECT detail, ends_ms FROM iam_sessions WHERE ",
         is_selected!(),
         " AND session_key > $6 ORDER BY session_key LIMIT $7"
     );
@@ -385,5 +398,12 @@ pub async fn sessions(
         limit
     ];
     let rows = tx.fetch(sql, selected).await?;
-    rows.iter().map(|row| row.json(0)).collect()
+    rows.iter().map(read).collect()
+}
+
+/// Reads `detail` and `ends_ms`. Only the column has the expiry of a session that was shortened.
+fn read(row: &Row) -> Result<SessionRecord> {
+    let mut record: SessionRecord = row.json(0)?;
+    record.expires_ms = row.number(1)?;
+    Ok(record)
 }

@@ -324,7 +324,7 @@ async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
     for arn in provider.settings.groups.values().flatten() {
         attach(tx, id, arn).await?;
     }
-    Ok(())
+    sessions::personal::shorten(tx, provider).await
 }
 
 async fn delete_principal(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {

@@ -29,7 +29,7 @@ pub struct SessionsView {
 pub struct SessionView {
     /// Its access key, or the id of a sign-in or link. Either selects it for a revocation.
     pub access_key: String,
-    /// `console sign-in`, `share link` or `sign-in link`; `null` for temporary credentials.
+    /// `console sign-in`, `share link`, `sign-in link`, `personal key` or `signer of share links`; `null` for other temporary credentials.
     pub kind: Option<String>,
     /// Whom it acts as.
     pub arn: String,

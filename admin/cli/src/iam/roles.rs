@@ -97,7 +97,7 @@ pub(super) struct ProviderArgs {
     /// The file in gateway.oidc_secrets with a bearer token for fetching its signing keys.
     #[arg(long, value_name = "NAME")]
     token_file: Option<String>,
-    /// The client id that the console signs in with.
+    /// The client id that the console signs in with. With --account, `show` prints that account's sign-in address.
     #[arg(long, value_name = "ID", requires = "group")]
     console_client: Option<String>,
     /// The file in gateway.oidc_secrets with the secret of that client. A public client has none.
@@ -118,6 +118,12 @@ pub(super) struct ProviderArgs {
     /// A scope that the console requests beside `openid`. May be repeated [default: profile, email].
     #[arg(long, value_name = "SCOPE")]
     scope: Vec<String>,
+    /// For how long after a sign-in its personal keys and share links may last, up to 365d. 0 turns personal keys off [default: 12h].
+    #[arg(long, value_name = "DURATION", requires = "console_client", value_parser = session_seconds)]
+    key_lifetime: Option<u32>,
+    /// Let the issuer of an account other than the first be on a private network. Only for a host name that you control.
+    #[arg(long)]
+    private_network: bool,
 }
 
 impl RoleCommand {
@@ -215,6 +221,8 @@ impl ProviderArgs {
             subject_claims: self.subject_claim,
             userinfo: self.userinfo,
             groups,
+            key_lifetime_seconds: self.key_lifetime,
+            private_network: self.private_network,
         })
     }
 }

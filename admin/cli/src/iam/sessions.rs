@@ -12,7 +12,7 @@ use crate::text::show::headed;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SessionCommand {
-    /// List the temporary credentials, console sign-ins and share links that are valid.
+    /// List the temporary credentials, personal keys, console sign-ins and share links that are valid.
     List(Selector),
     /// End sessions at once. Whoever still has the key or token that obtained them can get new ones.
     Revoke {

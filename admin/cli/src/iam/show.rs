@@ -6,7 +6,7 @@ use holdfast_admin_api::iam::account_limits::AccountLimitsView;
 use holdfast_admin_api::iam::changes::IamChangedView;
 use holdfast_admin_api::iam::entities::{EntitiesView, EntityKind, EntityView, IamKeysView};
 use holdfast_admin_api::units::duration;
-use holdfast_identity::builtin;
+use holdfast_identity::{arn, builtin};
 
 use crate::buckets::{quota, rate_limit};
 use crate::snapshots::text::printable;
@@ -98,7 +98,13 @@ pub(super) fn entity(kind: EntityKind, it: &EntityView) -> String {
                 role.trust.unwrap_or_default().trim_end()
             )
         }
-        EntityKind::OidcProvider => writeln!(text, "\n{:#}", serde_json::json!(it.provider)),
+        EntityKind::OidcProvider => {
+            let has_console = (it.provider.as_ref()).is_some_and(|it| it.console_client.is_some());
+            if has_console && arn::account_of(&it.arn).is_some_and(|it| !it.is_first()) {
+                let _ = writeln!(text, "sign-in   /console/?provider={}", it.id);
+            }
+            writeln!(text, "\n{:#}", serde_json::json!(it.provider))
+        }
         EntityKind::Account | EntityKind::Policy => Ok(()),
     };
     for (name, document) in &it.inline {

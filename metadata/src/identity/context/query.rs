@@ -28,6 +28,7 @@ use crate::identity::access::bucket::{self, Settings, access_setting_names};
 use crate::identity::keys::key_is_enabled;
 use crate::identity::reads::account_id;
 use crate::identity::secrets::{Secrets, StoredSecret};
+use crate::identity::sessions::personal::ONLY_S3;
 use crate::identity::{
     AccountRecord, BucketContext, Caller, CallerSecret, Context, Generation, IamGroup, IamRole,
     IamUser, OidcProvider, SESSION_KEY_PREFIX, SessionRecord, SessionRights, SessionSource,
@@ -363,6 +364,11 @@ impl Parts {
                 let arns: BTreeSet<_> = mapped.flatten().collect();
                 identity.policies = self.policies(&user, parsed)?;
                 identity.policies.retain(|it| arns.contains(&it.source));
+                if session.personal.is_some() {
+                    let source = "the rule that a personal key is only for S3".to_owned();
+                    let document = parsed.get(ONLY_S3, PolicyKind::Identity, &source);
+                    identity.policies.push(GrantedPolicy { source, document });
+                }
                 user
             }
             _ => {

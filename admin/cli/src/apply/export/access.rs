@@ -116,6 +116,11 @@ fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
         .with("subject_claims", list(it.subject_claims))
         .with("userinfo", it.userinfo.then_some(true))
         .with("groups", Some(groups).filter(|it| !it.is_empty()))
+        .with(
+            "key_lifetime",
+            it.key_lifetime_seconds.map(|it| duration(it.into())),
+        )
+        .with("private_network", it.private_network.then_some(true))
         .with("ca", it.ca)
 }
 

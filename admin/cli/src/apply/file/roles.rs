@@ -8,7 +8,7 @@ use holdfast_admin_api::iam::roles::{RoleSettings, web_identity_trust};
 use holdfast_identity::arn::provider_name;
 use holdfast_identity::limits::MAX_SESSION_SECONDS;
 use holdfast_identity::{AccessPolicy, PolicyKind};
-use holdfast_model::oidc::OidcSettings;
+use holdfast_model::oidc::{MAX_KEY_LIFETIME_SECONDS, OidcSettings};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
@@ -65,6 +65,10 @@ pub(in crate::apply) struct ProviderEntry {
     /// The policies of each group.
     #[serde(default)]
     groups: BTreeMap<String, Vec<String>>,
+    #[serde(default, deserialize_with = "key_lifetime")]
+    key_lifetime: Option<u32>,
+    #[serde(default)]
+    private_network: bool,
 }
 
 impl RoleEntry {
@@ -129,6 +133,8 @@ impl ProviderEntry {
             subject_claims: entry.subject_claims,
             userinfo: entry.userinfo,
             groups: entry.groups,
+            key_lifetime_seconds: entry.key_lifetime,
+            private_network: entry.private_network,
         }
     }
 }
@@ -176,6 +182,17 @@ impl ClusterFile {
             }
         }
         Ok(())
+    }
+}
+
+fn key_lifetime<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let seconds = deserializer.deserialize_any(Quantity {
+        expected: "a duration like \"30d\"",
+        parse: |text| Ok(units::seconds(text)?),
+    })?;
+    match u32::try_from(seconds) {
+        Ok(seconds) if seconds <= MAX_KEY_LIFETIME_SECONDS => Ok(Some(seconds)),
+        _ => Err(serde::de::Error::custom("key_lifetime is at most 365 days")),
     }
 }
 
