@@ -15,42 +15,51 @@ const SETTING: &str = "applied";
 /// Maximum size of the record, which is one value in the metadata. A thousand nodes and ten
 /// thousand buckets fit.
 const MAX_BYTES: usize = 1 << 20;
+/// Maximum number of attempts to change the record. An attempt fails only if another run has changed
+/// the record since it was read.
+const MAX_ATTEMPTS: usize = 100;
 
 async fn show(catalog: &Catalog, _: &Call<api::GetApplied>) -> Reply<AppliedView> {
-    catalog.applied().await
+    parse(catalog.metadata.setting(SETTING).await?.as_deref())
 }
 
 async fn change(catalog: &Catalog, call: &Call<api::ChangeApplied>) -> Reply<AppliedView> {
     let change: AppliedChange = call.body()?;
-    let mut record = catalog.applied().await?;
-    for (name, value) in change.applied {
-        match value {
-            Some(value) => drop(record.applied.insert(name, value)),
-            None => drop(record.applied.remove(&name)),
+    for _ in 0..MAX_ATTEMPTS {
+        let stored = catalog.metadata.setting(SETTING).await?;
+        let mut record = parse(stored.as_deref())?;
+        for (name, value) in change.applied.clone() {
+            match value {
+                Some(value) => drop(record.applied.insert(name, value)),
+                None => drop(record.applied.remove(&name)),
+            }
+        }
+        let text = serde_json::to_string(&record.applied)
+            .map_err(|error| AdminError::internal(error.to_string()))?;
+        if text.len() > MAX_BYTES {
+            return Err(AdminError::invalid(format!(
+                "the record of applied settings would exceed {MAX_BYTES} bytes: manage fewer items with cluster files"
+            )));
+        }
+        let expected = stored.unwrap_or_default();
+        if catalog
+            .metadata
+            .swap_setting(SETTING, &expected, &text)
+            .await?
+        {
+            return Ok(record);
         }
     }
-    let text = serde_json::to_string(&record.applied)
-        .map_err(|error| AdminError::internal(error.to_string()))?;
-    if text.len() > MAX_BYTES {
-        return Err(AdminError::invalid(format!(
-            "the record of applied settings would exceed {MAX_BYTES} bytes: manage fewer items with cluster files"
-        )));
-    }
-    catalog.metadata.put_setting(SETTING, &text).await?;
-    Ok(record)
+    Err(AdminError::unavailable(
+        "other runs of `apply` keep changing the record of applied settings: run this one again",
+    ))
 }
 
-impl Catalog {
-    async fn applied(&self) -> Result<AppliedView, AdminError> {
-        let Some(text) = self.metadata.setting(SETTING).await? else {
-            return Ok(AppliedView::default());
-        };
-        let applied = serde_json::from_str(&text);
-        let applied = applied.map_err(|error| {
-            AdminError::internal(format!(
-                "can't read the record of applied settings: {error}"
-            ))
-        })?;
-        Ok(AppliedView { applied })
-    }
+fn parse(stored: Option<&str>) -> Reply<AppliedView> {
+    let applied = serde_json::from_str(stored.unwrap_or("{}")).map_err(|error| {
+        AdminError::internal(format!(
+            "can't read the record of applied settings: {error}"
+        ))
+    })?;
+    Ok(AppliedView { applied })
 }

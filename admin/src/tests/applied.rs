@@ -20,3 +20,18 @@ async fn what_was_applied_is_kept_and_changed_by_name() {
         assert_eq!(change(body).await.0, StatusCode::BAD_REQUEST, "{body}");
     }
 }
+
+#[tokio::test]
+async fn concurrent_changes_keep_each_others_entries() {
+    let server = Server::start(drives(0)).await;
+    let path = "/admin/v1/applied";
+    let changes = (0..20).map(|number| {
+        let body = json!({"applied": {format!("node/n{number}"): ""}}).to_string();
+        server.send(signed("PATCH", path, &body, &Signing::default()))
+    });
+    for (status, body) in futures::future::join_all(changes).await {
+        assert_eq!(status, StatusCode::OK, "{body}");
+    }
+    let record = server.get(path).await.1;
+    assert_eq!(record["applied"].as_object().unwrap().len(), 20, "{record}");
+}
