@@ -17,6 +17,7 @@ mod audit;
 mod buckets;
 mod catalog;
 pub mod findings;
+mod grants;
 mod http;
 mod iam;
 mod links;

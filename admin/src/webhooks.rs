@@ -14,10 +14,12 @@ use holdfast_admin_api::webhooks::{
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::events::{Webhook, WebhookDetail};
+use holdfast_metadata::grants::GrantKind;
 use holdfast_net::{Allowance, HttpUrl};
 use holdfast_workers::Notifier;
 use sha2::{Digest as _, Sha256};
 
+use crate::grants;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, deleted, handlers};
 use crate::maintenance::workers::lease_holder;
@@ -26,11 +28,10 @@ use crate::state::Admin;
 handlers!(Admin: list, create, update, compare_token, show, delete, test);
 
 async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView> {
-    let all = admin.metadata.webhooks().await?;
-    let webhooks = all
-        .into_iter()
-        .map(|hook| admin.webhook_view(hook))
-        .collect();
+    let mut webhooks = Vec::new();
+    for webhook in admin.metadata.webhooks().await? {
+        webhooks.push(admin.webhook_view(webhook).await?);
+    }
     Ok(WebhooksView {
         webhooks,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
@@ -51,7 +52,7 @@ async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<Webhook
         Ok(number) => {
             tracing::info!(webhook = webhook.name, "created a webhook");
             webhook.number = number;
-            Ok(admin.webhook_view(webhook))
+            admin.webhook_view(webhook).await
         }
         Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
             "webhook {} already exists",
@@ -74,7 +75,8 @@ async fn update(admin: &Admin, call: &Call<api::UpdateWebhook>) -> Reply<Webhook
     let new = webhook_of(request, old.number, old.detail.created_ms);
     admin.metadata.update_webhook(new).await?;
     tracing::info!(webhook = call.params.webhook, "changed a webhook");
-    Ok(admin.webhook_view(admin.webhook(&call.params.webhook).await?))
+    let changed = admin.webhook(&call.params.webhook).await?;
+    admin.webhook_view(changed).await
 }
 
 async fn compare_token(
@@ -112,7 +114,7 @@ async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatu
         .dead_letters(&found.consumer(), SHOWN_LETTERS)
         .await?;
     Ok(WebhookStatusView {
-        webhook: admin.webhook_view(found),
+        webhook: admin.webhook_view(found).await?,
         dead_letters: dead_letters::views(letters, call.caller()?.key_filter(&admin.metadata))
             .await?,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
@@ -148,10 +150,11 @@ impl Admin {
         Ok(found.ok_or(MetadataError::NotFound("webhook"))?)
     }
 
-    fn webhook_view(&self, webhook: Webhook) -> WebhookView {
+    async fn webhook_view(&self, webhook: Webhook) -> Reply<WebhookView> {
+        let grants = grants::views(self, GrantKind::Webhook, &webhook.name).await?;
         let mut deliveries = self.webhooks.list().into_iter();
         let delivery = deliveries.find(|delivery| delivery.name == webhook.name);
-        WebhookView {
+        Ok(WebhookView {
             arn: webhook_arn(&webhook.name),
             name: webhook.name,
             url: webhook.detail.url,
@@ -160,8 +163,9 @@ impl Admin {
             allow_loopback: webhook.detail.allow_loopback,
             allow_link_local: webhook.detail.allow_link_local,
             created_ms: webhook.detail.created_ms,
+            grants,
             delivery,
-        }
+        })
     }
 }
 

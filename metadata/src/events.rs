@@ -90,6 +90,18 @@ pub struct NotificationRule {
     /// The rule's author, or `None` if an older release stored the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
+    /// The canonical id of the bucket's owner, which its events carry. `None` if an older release
+    /// stored the rule, which allowed only the first account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner_id: Option<String>,
+}
+
+impl NotificationRule {
+    /// Whether both rules send the same events to the same webhook.
+    pub fn repeats(&self, other: &Self) -> bool {
+        (&self.webhook, &self.events, &self.prefix, &self.suffix)
+            == (&other.webhook, &other.events, &other.prefix, &other.suffix)
+    }
 }
 
 /// A bucket's notification rules during one period.

@@ -21,6 +21,7 @@ mod config;
 mod engine;
 pub mod error;
 pub mod events;
+pub mod grants;
 pub mod handle;
 pub mod identity;
 pub mod imports;

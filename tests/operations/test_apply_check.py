@@ -137,7 +137,10 @@ def test_the_file_covers_the_whole_bucket(kind, receiver):
         wait("the event", lambda: receiver.events)
         assert receiver.events[0][:2] == ("/first", "Bearer token-1")
         rules = bob.get_bucket_notification_configuration(Bucket="site")["QueueConfigurations"]
-        with pytest.raises(ClientError, match="Webhooks belong to the first account"):
+        # Without a grant, the team can submit the operator's rule again, but not change it.
+        bob.put_bucket_notification_configuration(Bucket="site", NotificationConfiguration={"QueueConfigurations": rules})
+        rules[0]["Events"] = ["s3:ObjectRemoved:*"]
+        with pytest.raises(ClientError, match="webhook jobs does not exist or is not granted"):
             bob.put_bucket_notification_configuration(Bucket="site", NotificationConfiguration={"QueueConfigurations": rules})
 
         shown = store.admin("bucket show site")

@@ -54,7 +54,7 @@ pub use self::target::{Refusal, WebhookError};
 pub struct CommonEventFields {
     /// This region.
     pub region: Region,
-    /// The owner id that is reported for all buckets.
+    /// The first account's canonical id. It is reported for rules that record no owner.
     pub owner_id: String,
 }
 

@@ -160,6 +160,7 @@ async fn furnish(url: &str, port: u16) -> Metadata {
         suffix: None,
         is_capitalized: false,
         author: None,
+        owner_id: None,
     };
     let absent = metadata.set_notifications(BUCKET, vec![rule], None).await;
     assert!(absent.unwrap().is_empty());

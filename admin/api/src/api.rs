@@ -22,6 +22,7 @@ topics![
     maintenance::clock,
     storage::drives,
     settings::gateways,
+    grants,
     settings::https,
     iam::bucket_access,
     iam::changes,

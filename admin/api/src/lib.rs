@@ -10,6 +10,7 @@ pub mod buckets;
 pub mod endpoint;
 pub mod error;
 pub mod findings;
+pub mod grants;
 pub mod iam;
 pub mod links;
 pub mod maintenance;

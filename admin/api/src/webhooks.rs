@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use self::dead_letters::DeadLetterView;
 use crate::endpoint::route::DeletedView;
 use crate::endpoint::{WorkerChoice, endpoints};
+use crate::grants::GrantView;
 use crate::links::registry::SecretComparisonView;
 
 endpoints! {
@@ -71,6 +72,9 @@ pub struct WebhookView {
     pub allow_link_local: bool,
     /// When it was created, in milliseconds since 1970.
     pub created_ms: u64,
+    /// The accounts that may use it, besides the first.
+    #[serde(default)]
+    pub grants: Vec<GrantView>,
     /// Its delivery status; `null` before delivery has started, and at a worker that does not
     /// deliver.
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]

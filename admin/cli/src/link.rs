@@ -11,6 +11,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::grants::{GrantChange, GrantView};
 use holdfast_admin_api::links::registry::{LinkFields, LinksView};
 use holdfast_admin_api::links::routes::{KeyProblem, RoutesView};
 use holdfast_admin_api::units::{bytes, duration};
@@ -20,6 +21,7 @@ use super::snapshots::text::printable;
 use super::{Admin, done, first_line};
 use crate::regions::bandwidth;
 use crate::text::show::headed;
+use crate::webhook::grant_lines;
 use conflicts::{ResolveArgs, Scope};
 
 const SECRET_VARIABLE: &str = "HOLDFAST_REMOTE_SECRET_KEY";
@@ -47,7 +49,11 @@ pub enum LinkCommand {
         #[command(flatten)]
         remote: RemoteArgs,
     },
-    /// List the links.
+    /// Let an account replicate its buckets to one remote bucket of a link.
+    Grant(LinkGrant),
+    /// Withdraw an account's grant. Refused while a rule of the account names the remote bucket.
+    Withdraw(LinkGrant),
+    /// List the links and their grants.
     List,
     /// Remove a link that no bucket uses. Nothing is deleted at the service.
     Remove {
@@ -79,6 +85,25 @@ pub enum LinkCommand {
         /// The bucket.
         bucket: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct LinkGrant {
+    /// The link.
+    name: String,
+    /// The bucket at the link.
+    remote_bucket: String,
+    /// The account, by name or id.
+    account: String,
+}
+
+impl LinkGrant {
+    fn grants(&self) -> Vec<GrantView> {
+        vec![GrantView {
+            account: self.account.clone(),
+            remote_bucket: Some(self.remote_bucket.clone()),
+        }]
+    }
 }
 
 /// How another store is reached.
@@ -193,6 +218,18 @@ impl Admin {
                 self.show(request, |_| format!("updated link {name}\n"))
                     .await
             }
+            LinkCommand::Grant(args) => {
+                let (add, withdraw) = (args.grants(), Vec::new());
+                let request = api::ChangeLinkGrants::new(args.name);
+                self.show(request.with(&GrantChange { withdraw, add }), grant_lines)
+                    .await
+            }
+            LinkCommand::Withdraw(args) => {
+                let (add, withdraw) = (Vec::new(), args.grants());
+                let request = api::ChangeLinkGrants::new(args.name);
+                self.show(request.with(&GrantChange { withdraw, add }), grant_lines)
+                    .await
+            }
             LinkCommand::List => self.show(api::ListLinks, links).await,
             LinkCommand::Remove { name } => self.show(api::RemoveLink::new(name), done).await,
             LinkCommand::Status { bucket } => {
@@ -238,7 +275,12 @@ fn links(view: &LinksView) -> String {
             &link.parallel.to_string(),
         ]);
     }
-    format!("{}\n", table.trim_fmt())
+    let mut text = format!("{}\n", table.trim_fmt());
+    for link in &view.links {
+        let line = |it: &GrantView| format!("{}: granted {it}\n", link.name);
+        text.extend(link.grants.iter().map(line));
+    }
+    text
 }
 
 fn routes(view: &RoutesView) -> String {

@@ -10,6 +10,7 @@ use comfy_table::Cell;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DeletedView;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin_api::grants::{GrantChange, GrantView, GrantsView};
 use holdfast_admin_api::units::duration;
 use holdfast_admin_api::webhooks::dead_letters::{DeadLettersView, LettersAsked, LettersDoneView};
 use holdfast_admin_api::webhooks::{
@@ -32,6 +33,10 @@ pub enum WebhookCommand {
     Test(WebhookName),
     /// Delete a webhook that no bucket uses. Its undelivered events are dropped.
     Delete(WebhookName),
+    /// Let an account name the webhook in the notification rules of its buckets.
+    Grant(WebhookGrant),
+    /// Withdraw an account's grant. Refused while a bucket of the account names the webhook.
+    Withdraw(WebhookGrant),
     /// List dead letters, oldest first: events that were set aside after the target kept refusing
     /// them.
     Letters(LettersArgs),
@@ -39,6 +44,24 @@ pub enum WebhookCommand {
     Retry(LetterSelection),
     /// Discard dead letters. Their events are never delivered.
     Discard(LetterSelection),
+}
+
+#[derive(Debug, Args)]
+pub struct WebhookGrant {
+    /// The webhook's name.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// The account, by name or id.
+    account: String,
+}
+
+impl WebhookGrant {
+    fn grants(&self) -> Vec<GrantView> {
+        vec![GrantView {
+            account: self.account.clone(),
+            remote_bucket: None,
+        }]
+    }
 }
 
 #[derive(Debug, Args)]
@@ -105,6 +128,18 @@ impl Admin {
                 self.show(api::GetWebhook::new(name), status).await
             }
             WebhookCommand::Test(WebhookName { name }) => self.test_webhook(&name).await,
+            WebhookCommand::Grant(args) => {
+                let (add, withdraw) = (args.grants(), Vec::new());
+                let request = api::ChangeWebhookGrants::new(args.name);
+                self.show(request.with(&GrantChange { withdraw, add }), grant_lines)
+                    .await
+            }
+            WebhookCommand::Withdraw(args) => {
+                let (add, withdraw) = (Vec::new(), args.grants());
+                let request = api::ChangeWebhookGrants::new(args.name);
+                self.show(request.with(&GrantChange { withdraw, add }), grant_lines)
+                    .await
+            }
             WebhookCommand::Letters(args) => self.list_letters(args).await,
             WebhookCommand::Retry(selection) => {
                 let request = api::RetryDeadLetters::new(&selection.name).with(&selection.body());
@@ -184,6 +219,18 @@ impl LetterSelection {
     }
 }
 
+/// Formats the grants that a webhook or link has after a change.
+pub(crate) fn grant_lines(view: &GrantsView) -> String {
+    match view.grants.is_empty() {
+        true => "no account has a grant\n".to_owned(),
+        false => view
+            .grants
+            .iter()
+            .map(|it| format!("granted {it}\n"))
+            .collect(),
+    }
+}
+
 /// Formats the output of `admin webhook letters`.
 fn letters(view: &DeadLettersView) -> String {
     let mut table = headed(&["LETTER", "EVENT", "OBJECT", "FAILED", "STATE", "REASON"]);
@@ -227,7 +274,12 @@ fn list(view: &WebhooksView) -> String {
     }
     let is_unknown = view.webhooks.iter().any(|it| it.delivery.is_none());
     let hint = missing_status_hint(is_unknown, view.delivered_by.as_deref());
-    format!("{table}\n{hint}")
+    let mut text = format!("{table}\n");
+    for webhook in &view.webhooks {
+        let line = |it: &GrantView| format!("{}: granted {it}\n", webhook.name);
+        text.extend(webhook.grants.iter().map(line));
+    }
+    text + &hint
 }
 
 /// Names the process to query if this server has no delivery status.
@@ -258,6 +310,7 @@ fn status(view: &WebhookStatusView) -> String {
         delivery.failed,
         waiting(&delivery),
     );
+    text.extend(webhook.grants.iter().map(|it| format!("granted  {it}\n")));
     let is_unknown = webhook.delivery.is_none();
     text.push_str(&missing_status_hint(
         is_unknown,

@@ -10,9 +10,12 @@ use holdfast_admin_api::links::registry::{
     DEFAULT_PARALLEL, DEFAULT_REGION, LinkFields, LinkView, LinksView, SecretComparisonView,
 };
 use holdfast_links::{NO_KMS_KEY, Remote, is_volume};
+use holdfast_metadata::grants::GrantKind;
 use holdfast_metadata::links::{Link, LinkSettings};
+use holdfast_model::bucket_name::is_remote_name;
 use sha2::{Digest as _, Sha256};
 
+use crate::grants;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
@@ -23,8 +26,9 @@ const MIN_RATE_PER_KEY: u64 = 8 << 10;
 
 handlers!(Admin: list, add, update, compare_secret, remove);
 
-fn link_view(name: String, settings: LinkSettings) -> LinkView {
-    LinkView {
+async fn link_view(admin: &Admin, name: String, settings: LinkSettings) -> Reply<LinkView> {
+    Ok(LinkView {
+        grants: grants::views(admin, GrantKind::Link, &name).await?,
         name,
         url: settings.url,
         region: settings.region,
@@ -36,7 +40,7 @@ fn link_view(name: String, settings: LinkSettings) -> LinkView {
         ca_pem: settings.ca_pem,
         allow_private: settings.allow_private,
         allow_loopback: settings.allow_loopback,
-    }
+    })
 }
 
 /// Returns the link's settings and secret. Omitted fields are taken from `old`.
@@ -114,11 +118,7 @@ pub(super) async fn open_remote(fields: LinkFields) -> Reply<Arc<Remote>> {
 }
 
 async fn find(admin: &Admin, name: &str) -> Reply<Option<Link>> {
-    if !(1..=255).contains(&name.len())
-        || !name
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
-    {
+    if !is_remote_name(name) {
         return Err(AdminError::invalid(
             "a link's name has 1 to 255 letters, digits, `-`, `.` and `_`",
         ));
@@ -126,7 +126,7 @@ async fn find(admin: &Admin, name: &str) -> Reply<Option<Link>> {
     Ok(admin.metadata.links(Some(name)).await?.pop())
 }
 
-pub(super) async fn require(admin: &Admin, name: &str) -> Reply<Link> {
+pub(crate) async fn require(admin: &Admin, name: &str) -> Reply<Link> {
     let missing = || {
         AdminError::not_found(format!(
             "there is no link {name}: see `holdfast admin link list`"
@@ -136,10 +136,11 @@ pub(super) async fn require(admin: &Admin, name: &str) -> Reply<Link> {
 }
 
 async fn list(admin: &Admin, _: &Call<api::ListLinks>) -> Reply<LinksView> {
-    let links = admin.metadata.links(None).await?.into_iter();
-    Ok(LinksView {
-        links: links.map(|it| link_view(it.name, it.settings)).collect(),
-    })
+    let mut links = Vec::new();
+    for link in admin.metadata.links(None).await? {
+        links.push(link_view(admin, link.name, link.settings).await?);
+    }
+    Ok(LinksView { links })
 }
 
 async fn add(admin: &Admin, call: &Call<api::AddLink>) -> Reply<LinkView> {
@@ -195,7 +196,7 @@ async fn store(
         .put_link(name, settings.clone(), secret)
         .await?;
     tracing::info!(link = name, url = settings.url, "stored a link");
-    Ok(link_view(name.to_owned(), settings))
+    link_view(admin, name.to_owned(), settings).await
 }
 
 async fn remove(admin: &Admin, call: &Call<api::RemoveLink>) -> Reply<DoneView> {

@@ -38,7 +38,7 @@ pub(crate) fn authorize_events(
         {
             return Ok(Some(author_of(request)));
         }
-        if let Some(same) = stored.iter().find(|it| is_same(it, rule)) {
+        if let Some(same) = stored.iter().find(|it| it.repeats(rule)) {
             return Ok(same.author.clone());
         }
         request.trail.decision(&decision);
@@ -49,10 +49,6 @@ pub(crate) fn authorize_events(
         );
         Err(refusal(message, decision.to_string()))
     })
-}
-
-fn is_same(a: &NotificationRule, b: &NotificationRule) -> bool {
-    (&a.webhook, &a.events, &a.prefix, &a.suffix) == (&b.webhook, &b.events, &b.prefix, &b.suffix)
 }
 
 /// A hypothetical listing of the keys that a rule selects.

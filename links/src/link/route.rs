@@ -73,6 +73,13 @@ impl Engine {
             };
             let run = async {
                 let name = BucketName::parse(&route.name)?;
+                // A restore of the metadata brings rules back, but no grant that was withdrawn since.
+                if self.metadata.lacks_grant(route.bucket, &route.plan).await? {
+                    return Err(TransferError::Refused(
+                        "the bucket's account has no grant for this destination: run `holdfast admin link grant`, or remove the rule"
+                            .to_owned(),
+                    ));
+                }
                 let remote = match &route.plan.destination.link {
                     Some(link) => self.remote(link).await?,
                     None => {

@@ -9,6 +9,13 @@ pub const ALIAS_SUFFIX: &str = "-s3alias";
 const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
 const RESERVED_SUFFIXES: [&str; 5] = [ALIAS_SUFFIX, "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
+/// Whether a replication rule can name this link, or this bucket of another store. Other stores allow
+/// more names than AWS.
+pub fn is_remote_name(text: &str) -> bool {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
+    (1..=255).contains(&text.len()) && text.bytes().all(is_plain)
+}
+
 /// Whether a bucket may have this name, which must also be a DNS name.
 pub fn is_bucket_name(text: &str) -> bool {
     let alphanumeric = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();

@@ -9,7 +9,9 @@ use holdfast_metadata_macros::command;
 
 use crate::buckets;
 use crate::error::{MetadataError, Result};
-use crate::events::{NotificationRule, Webhook, webhook_consumer};
+use crate::events::{NotificationRule, Webhook, queries, webhook_consumer};
+use crate::grants::{self, GrantKind};
+use crate::identity::writes;
 use crate::model::BucketId;
 use crate::sql::{Tx, oldest_running, values};
 
@@ -73,13 +75,14 @@ pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Deletes a webhook and its pending events. If a bucket still sends events to the webhook,
+/// Deletes a webhook with its pending events and its grants. If a bucket still sends events to it,
 /// deletes nothing and returns that bucket's name.
 ///
 /// # Errors
 /// `NotFound`.
 #[command]
 pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
+    writes::replace_version(tx, None).await?;
     let found = tx
         .fetch_one(
             "SELECT webhook_number FROM webhooks WHERE name = $1 FOR UPDATE",
@@ -106,6 +109,7 @@ pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String
     ] {
         tx.execute(sql, values![&consumer]).await?;
     }
+    grants::delete_all(tx, GrantKind::Webhook, name).await?;
     tx.execute("DELETE FROM webhooks WHERE name = $1", values![name])
         .await?;
     Ok(None)
@@ -158,6 +162,33 @@ pub async fn set_notifications(
         }
     }
     Ok(Vec::new())
+}
+
+/// Like `set_notifications`, for a client's request: a bucket of any account but the first needs a
+/// grant for each webhook. A stored rule that is submitted again needs none, because the operator may
+/// have set it, and S3 replaces all rules at once.
+///
+/// # Errors
+/// `NoSuchBucket`; `Refused` without a grant.
+#[command]
+pub async fn set_granted_notifications(
+    tx: &mut Tx<'_>,
+    name: &str,
+    rules: Vec<NotificationRule>,
+    test: Option<String>,
+) -> Result<Vec<String>> {
+    let bucket = buckets::commands::lock_exclusive(tx, name).await?;
+    if !bucket.owner.is_first() {
+        let webhooks: BTreeSet<&str> = rules.iter().map(|rule| rule.webhook.as_str()).collect();
+        lock_webhooks(tx, &webhooks).await?;
+        let stored = queries::notifications(tx, bucket.id).await?;
+        for rule in &rules {
+            if !stored.iter().any(|it| it.repeats(rule)) {
+                grants::check_webhook(tx, bucket.owner, &rule.webhook).await?;
+            }
+        }
+    }
+    set_notifications(tx, name, rules, test).await
 }
 
 /// Webhook numbers by name.

@@ -100,6 +100,11 @@ pub enum AccessRefusal {
         "the ACL is public, and the bucket has BlockPublicAcls: change its public access block first"
     )]
     PublicAclBlocked,
+    /// S3's 403 `AccessDenied`. Holds the webhook or remote bucket that a rule names.
+    #[error(
+        "{0} does not exist or is not granted to the bucket's account: ask the operator for a grant"
+    )]
+    NotGranted(String),
     /// S3's 400 `AccessControlListNotSupported`.
     #[error(
         "the bucket has BucketOwnerEnforced, which disables ACLs: use a bucket policy or change its ownership controls"

@@ -152,7 +152,7 @@ async fn delete(
     }
 }
 
-async fn require_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
+pub(crate) async fn require_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
     let found = reads::account_by(tx, AccountBy::Id(account)).await?;
     found.map(drop).ok_or(MetadataError::NotFound("account"))
 }
@@ -249,6 +249,7 @@ async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
         of_account!("DELETE FROM iam_attachments WHERE holder_id"),
         of_account!("DELETE FROM iam_policy_versions WHERE policy_id"),
         "DELETE FROM iam_entities WHERE account_id = $1",
+        "DELETE FROM account_grants WHERE account_id = $1",
     ] {
         tx.execute(sql, values![&id]).await?;
     }

@@ -12,8 +12,9 @@ use super::{Comparison, Link, LinkSettings};
 use crate::cluster::master_keys;
 use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
-use crate::identity::PlainReason;
+use crate::grants::{self, GrantKind};
 use crate::identity::secrets::Secrets;
+use crate::identity::{PlainReason, writes};
 use crate::sql::{Row, Tx, values};
 
 /// Returns all links, or only the one with the given name.
@@ -131,9 +132,10 @@ pub(crate) async fn put_link(
         .map(drop)
 }
 
-/// Removes a link, unless a bucket uses it.
+/// Removes a link with its grants, unless a bucket uses it.
 #[command]
 pub async fn remove_link(tx: &mut Tx<'_>, name: &str) -> Result<()> {
+    writes::replace_version(tx, None).await?;
     hold(tx, name).await?;
     let sql = "SELECT name FROM buckets WHERE bucket_id IN \
                (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1) LIMIT 1";
@@ -143,6 +145,7 @@ pub async fn remove_link(tx: &mut Tx<'_>, name: &str) -> Result<()> {
             row.str(0)?
         )));
     }
+    grants::delete_all(tx, GrantKind::Link, name).await?;
     tx.execute("DELETE FROM links WHERE name = $1", values![name])
         .await
         .map(drop)

@@ -13,9 +13,9 @@ use super::{Comparison, Route, RoutePlan, registry, starts};
 use crate::buckets::mode::Capability;
 use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
-use crate::events;
 use crate::model::{Bucket, BucketId, Versioning};
 use crate::sql::{Row, Tx, values};
+use crate::{events, grants};
 
 /// How long the record of a conflict (two concurrent writes to a key in different stores) is kept.
 const CONFLICT_AGE_MS: u64 = 90 * 24 * 3_600_000;
@@ -111,6 +111,7 @@ pub(crate) async fn replace(
 }
 
 async fn check_route_allowed(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()> {
+    grants::check_route(tx, bucket, plan).await?;
     if let Some(link) = &plan.destination.link {
         registry::hold(tx, link).await?;
     }

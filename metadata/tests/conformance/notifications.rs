@@ -8,19 +8,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::command::CompleteUpload;
+use holdfast_metadata::command::{CompleteUpload, CreateBucket};
 use holdfast_metadata::events::{
     ChangeConsumer, DeadLetter, DeadLetterRetry, LetterSelection, LogBounds, NotificationRule,
     RetryOutcome, Webhook, WebhookDetail, webhook_consumer,
 };
+use holdfast_metadata::grants::{Grant, GrantKind};
+use holdfast_metadata::identity::{AccessRefusal, IamChange, NewBucketAccess};
 use holdfast_metadata::model::{BucketId, Change, ChangeCursor, Versioning};
 
 use super::hooks::Stop;
-use super::shared_locks;
 use super::world::{HOUR_MS, START_MS, World, complete_of, delete_of};
+use super::{iam, shared_locks};
 
 super::on_both! {
     a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it,
+    a_rule_and_the_withdrawal_of_its_grant_exclude_each_other,
+    a_grant_ends_with_its_webhook_or_account,
     a_change_is_under_the_rules_that_held_when_it_was_committed,
     rules_that_change_while_others_write_are_exact,
     a_key_is_read_in_its_own_order,
@@ -63,6 +67,7 @@ fn rules(id: &str, webhooks: &[&str]) -> Vec<NotificationRule> {
         suffix: None,
         is_capitalized: false,
         author: None,
+        owner_id: None,
     };
     webhooks.iter().map(rule).collect()
 }
@@ -102,6 +107,95 @@ async fn trim(world: &World, bounds: LogBounds, passed: u64, forced: u64) -> Vec
     let more = world.metadata.trim_changes(bounds, 100).await.unwrap();
     assert_eq!((more.passed, more.forced), (0, 0));
     late
+}
+
+/// Creates the webhook `hook` and a second account with the bucket `theirs`. Returns the grant that
+/// the account would need.
+async fn ungranted_account(world: &World) -> Vec<Grant> {
+    let account = iam::second_account();
+    world.bucket("b").await;
+    make(world, "hook").await;
+    let put = vec![IamChange::PutAccount(account.clone())];
+    iam::change(world, put).await.unwrap();
+    let create = CreateBucket {
+        name: "theirs".to_owned(),
+        policy: "standard".to_owned(),
+        location: None,
+        object_lock: false,
+        settings: BTreeMap::new(),
+        access: NewBucketAccess {
+            owner: account.id,
+            ..NewBucketAccess::default()
+        },
+    };
+    world.metadata.make_bucket(create).await.unwrap();
+    assert!(world.metadata.finish_upgrade().await.unwrap());
+    vec![Grant {
+        account: account.id,
+        account_name: account.name,
+        remote_bucket: String::new(),
+    }]
+}
+
+async fn change_grants(
+    world: &World,
+    withdrawn: &[Grant],
+    added: &[Grant],
+) -> Result<(), MetadataError> {
+    let (withdrawn, added) = (withdrawn.to_vec(), added.to_vec());
+    let metadata = &world.metadata;
+    metadata
+        .change_account_grants(GrantKind::Webhook, "hook", withdrawn, added)
+        .await
+}
+
+async fn a_rule_and_the_withdrawal_of_its_grant_exclude_each_other(world: World) {
+    let (metadata, grants) = (&world.metadata, ungranted_account(&world).await);
+    for _ in 0..10 {
+        change_grants(&world, &[], &grants).await.unwrap();
+        let save = metadata.set_granted_notifications("theirs", rules("x", &["hook"]), None);
+        let (saved, withdrawn) = tokio::join!(save, change_grants(&world, &grants, &[]));
+        let left = metadata
+            .account_grants(GrantKind::Webhook, "hook")
+            .await
+            .unwrap();
+        if saved.is_ok() {
+            assert_matches!(withdrawn, Err(MetadataError::Conflict(it)) if it.contains("bucket theirs"));
+            assert_eq!(left, grants);
+        } else {
+            assert_matches!(
+                saved,
+                Err(MetadataError::Refused(AccessRefusal::NotGranted(_)))
+            );
+            assert!(withdrawn.is_ok() && left.is_empty());
+        }
+        set(&world, "theirs", Vec::new()).await;
+    }
+}
+
+async fn a_grant_ends_with_its_webhook_or_account(world: World) {
+    let (metadata, grants) = (&world.metadata, ungranted_account(&world).await);
+    change_grants(&world, &[], &grants).await.unwrap();
+    assert_eq!(metadata.delete_webhook("hook").await.unwrap(), None);
+    make(&world, "hook").await;
+    let saved = metadata
+        .set_granted_notifications("theirs", rules("x", &["hook"]), None)
+        .await;
+    assert_matches!(
+        saved,
+        Err(MetadataError::Refused(AccessRefusal::NotGranted(_)))
+    );
+
+    change_grants(&world, &[], &grants).await.unwrap();
+    metadata.delete_bucket("theirs").await.unwrap();
+    let delete = vec![IamChange::DeleteAccount(grants[0].account)];
+    iam::change(&world, delete).await.unwrap();
+    let added = change_grants(&world, &[], &grants).await;
+    assert_matches!(added, Err(MetadataError::NotFound("account")));
+    let put = vec![IamChange::PutAccount(iam::second_account())];
+    iam::change(&world, put).await.unwrap();
+    let left = metadata.account_grants(GrantKind::Webhook, "hook").await;
+    assert!(left.unwrap().is_empty());
 }
 
 async fn a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it(world: World) {

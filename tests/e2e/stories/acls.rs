@@ -33,7 +33,7 @@ fn policies_blocks_ownership_and_acls_behave_as_at_aws() {
     each_version_has_its_own_acl(&stage);
     ownership_decides_who_owns_an_upload(&stage);
     the_owners_grant_clears_suspended_grants(&stage);
-    webhooks_are_for_the_first_account(&stage);
+    another_account_needs_a_grant_for_a_webhook(&stage);
 }
 
 /// s3cmd puts this ACL after each copy.
@@ -73,7 +73,7 @@ fn the_owners_grant_clears_suspended_grants(stage: &Fixture) {
     );
 }
 
-fn webhooks_are_for_the_first_account(Fixture { guest, .. }: &Fixture) {
+fn another_account_needs_a_grant_for_a_webhook(Fixture { guest, .. }: &Fixture) {
     guest.create_bucket("hooked");
     let put = |rules: &str| {
         let body = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");

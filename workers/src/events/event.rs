@@ -74,6 +74,7 @@ pub(super) fn body(
     // address.
     let principal = change.principal.as_deref().unwrap_or(SERVICE);
     let source_address = change.source_address.as_deref().unwrap_or(SERVICE);
+    let owner_id = rule.owner_id.as_ref().unwrap_or(&common_fields.owner_id);
     let mut body = json!({
         "Records": [{
             "eventVersion": version(change.event),
@@ -89,7 +90,7 @@ pub(super) fn body(
                 "configurationId": rule.id,
                 "bucket": {
                     "name": bucket,
-                    "ownerIdentity": { "principalId": common_fields.owner_id },
+                    "ownerIdentity": { "principalId": owner_id },
                     "arn": format!("arn:aws:s3:::{bucket}"),
                 },
                 "object": object(change),
@@ -222,6 +223,7 @@ mod tests {
             suffix: suffix.map(str::to_owned),
             is_capitalized: false,
             author: None,
+            owner_id: None,
         }
     }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
 use crate::endpoint::route::DoneView;
+use crate::grants::GrantView;
 
 /// The default for a link's `region`.
 pub const DEFAULT_REGION: &str = "us-east-1";
@@ -104,4 +105,7 @@ pub struct LinkView {
     pub allow_private: bool,
     /// Whether the address may be a loopback address.
     pub allow_loopback: bool,
+    /// The remote buckets that other accounts than the first may replicate to.
+    #[serde(default)]
+    pub grants: Vec<GrantView>,
 }

@@ -29,7 +29,9 @@ impl Run<'_> {
             let access = self.get(api::GetBucketAccess::new(&name).request()).await?;
             cluster.access.insert(name, access);
         }
-        if self.file.bucket.iter().any(|it| it.account.is_some()) {
+        let has_grants = self.file.webhook.iter().any(|it| it.grants().is_some())
+            || self.file.link.iter().any(|it| it.grants().is_some());
+        if has_grants || self.file.bucket.iter().any(|it| it.account.is_some()) {
             let accounts = self.admin.all_entities(EntityKind::Account, None).await?;
             cluster.accounts = accounts.entities;
         }

@@ -33,6 +33,7 @@ impl Admin {
         for account in self.all_entities(EntityKind::Account, None).await?.entities {
             found.extend(self.undeclared_in(&account, file).await?);
         }
+        found.extend(self.undeclared_grants(file).await?);
         let entries = BTreeMap::from_iter(file.bucket.iter().map(|it| (it.name(), it)));
         for bucket in self.all_buckets().await?.buckets {
             let name = bucket.name.as_str();
@@ -42,6 +43,30 @@ impl Admin {
         }
         found.retain(|it| !file.check.accept.contains(&it.what));
         Ok(found)
+    }
+
+    /// Reports the grants of webhooks and links. Those of an entry with `grants` are skipped, because
+    /// the plan covers them.
+    async fn undeclared_grants(&self, file: &ClusterFile) -> anyhow::Result<Vec<Remark>> {
+        let mut found = Vec::new();
+        for webhook in self.fetch(api::ListWebhooks).await?.webhooks {
+            let entry = file.webhook.iter().find(|it| it.name() == webhook.name);
+            if entry.is_none_or(|it| it.grants().is_none()) {
+                let grants = webhook.grants.iter();
+                found.extend(grants.map(|it| format!("grant of webhook {} {it}", webhook.name)));
+            }
+        }
+        for link in self.fetch(api::ListLinks).await?.links {
+            let entry = file.link.iter().find(|it| it.name() == link.name);
+            if entry.is_none_or(|it| it.grants().is_none()) {
+                let grants = link.grants.iter();
+                found.extend(grants.map(|it| format!("grant of link {}/{it}", link.name)));
+            }
+        }
+        Ok(found
+            .into_iter()
+            .map(|it| remark(it, NOT_IN_FILE))
+            .collect())
     }
 
     async fn undeclared_in(

@@ -18,6 +18,7 @@ mod buckets;
 mod configuration;
 mod difference;
 mod gateway;
+mod grants;
 pub(super) mod history;
 pub(super) mod iam;
 pub(super) mod keys;
@@ -89,7 +90,7 @@ pub(super) struct Cluster {
     pub(super) read_modes: BTreeMap<String, String>,
     /// Histories by bucket name, for the buckets whose history the file configures.
     pub(super) histories: BTreeMap<String, history::BucketHistory>,
-    /// All accounts, if the file names the owner of a bucket.
+    /// All accounts, if the file names the owner of a bucket or has grants.
     pub(super) accounts: Vec<EntityView>,
     /// Access settings by bucket name, for the buckets whose access the file configures.
     pub(super) access: BTreeMap<String, BucketAccessView>,
@@ -153,6 +154,7 @@ pub(super) enum Stage {
     BucketAccess,
     Key,
     Link,
+    AccountGrant,
     Prune,
 }
 
@@ -204,6 +206,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions) 
     gateway::plan(file, cluster, options, &mut plan);
     workers::plan(file, cluster, options, &mut plan);
     webhooks::plan(file, cluster, options, &mut plan);
+    grants::plan(file, cluster, options, &mut plan);
     iam::check_account_ids(file, cluster, &mut plan);
     plan.changes.sort_by_key(|change| change.stage);
     plan
@@ -219,6 +222,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     gateway::note(file, cluster, &mut current);
     workers::note(file, cluster, &mut current);
     webhooks::note(file, cluster, &mut current);
+    grants::note(file, cluster, &mut current);
     nodes::note(file, cluster, &mut current);
     policies::note(file, cluster, &mut current);
     buckets::note(file, cluster, &mut current);

@@ -14,6 +14,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::bucket_name::is_remote_name;
 use holdfast_model::route::{Destination, LinkRule, RoutePlan};
 
 use super::lifecycle::scope;
@@ -320,16 +321,10 @@ fn parse_destination_arn(arn: &str, bucket: &BucketName) -> Result<RuleTarget, S
         let (link, name) = name
             .split_once('/')
             .map_or((None, name), |(link, name)| (Some(link), name));
-        let is_plain = |it: &str| {
-            (1..=255).contains(&it.len())
-                && it
-                    .bytes()
-                    .all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
-        };
         if resource.contains('@')
-            || !is_plain(name)
+            || !is_remote_name(name)
             || name.starts_with('.')
-            || !link.is_none_or(is_plain)
+            || !link.is_none_or(is_remote_name)
         {
             return Err(invalid("Invalid ARN."));
         }

@@ -20,20 +20,6 @@ impl Handler {
         &self,
         input: PutBucketNotificationConfigurationInput,
     ) -> Result<PolicyWarnings, S3Error> {
-        // Webhooks belong to the first account (the operator's). Buckets of other accounts get
-        // rules only through the admin API. Check this before the webhook names, so that other
-        // accounts can't discover which webhooks exist.
-        if let Some(rule) = input.configuration.rules().first()
-            && !self.request.is_internal
-        {
-            let bucket = self.bucket_context(&input.bucket).await?;
-            if !bucket.access.owner.id.is_first() {
-                let reason =
-                    "Webhooks belong to the first account, and only its buckets can name them";
-                return Err(S3Error::message(ErrorCode::AccessDenied, reason)
-                    .with("ArgumentName1", rule.arn.as_str()));
-            }
-        }
         let mut rules: Vec<StoredRule> = input
             .configuration
             .rules()
@@ -43,11 +29,19 @@ impl Handler {
         self.authorize_events(&input.bucket, &mut rules).await?;
         let request_id = self.origin.request_id.clone().unwrap_or_default();
         let test_event_request_id = (!input.skip_destination_validation).then_some(request_id);
-        let missing_webhooks = self
-            .metadata
-            .set_notifications(input.bucket.as_str(), rules.clone(), test_event_request_id)
-            .await
-            .map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        let (metadata, name) = (&self.metadata, input.bucket.as_str());
+        // The operator sets rules through the admin API, and needs no grant.
+        let missing_webhooks = if self.request.is_internal {
+            metadata
+                .set_notifications(name, rules.clone(), test_event_request_id)
+                .await
+        } else {
+            metadata
+                .set_granted_notifications(name, rules.clone(), test_event_request_id)
+                .await
+        };
+        let missing_webhooks =
+            missing_webhooks.map_err(|e| Target::bucket(&input.bucket).error(e))?;
         let invalid_rule = rules
             .iter()
             .find(|rule| missing_webhooks.contains(&rule.webhook));
@@ -72,7 +66,8 @@ impl Handler {
         Ok(NotificationConfiguration::from_stored(shown))
     }
 
-    /// Authorizes the rules, and records in each rule who saved it (its `author`).
+    /// Authorizes the rules, and records in each rule who saved it (its `author`) and who owns the
+    /// bucket.
     async fn authorize_events(
         &self,
         name: &BucketName,
@@ -83,6 +78,7 @@ impl Handler {
         let stored = stored.map_err(|e| Target::bucket(name).error(e))?;
         for rule in rules {
             rule.author = access::authorize_events(&self.request, &bucket, rule, &stored)?;
+            rule.owner_id = Some(bucket.access.owner.canonical_id.clone());
         }
         Ok(())
     }
@@ -108,6 +104,7 @@ impl Handler {
             suffix: rule.suffix.clone(),
             is_capitalized: rule.is_capitalized,
             author: None,
+            owner_id: None,
         })
     }
 }

@@ -119,6 +119,7 @@ pub(crate) fn refusal(refusal: &AccessRefusal) -> S3Error {
         AccessRefusal::PublicPolicyBlocked | AccessRefusal::PublicAclBlocked => {
             ErrorCode::AccessDenied
         }
+        AccessRefusal::NotGranted(_) => ErrorCode::AccessDenied,
         AccessRefusal::AclsDisabled => ErrorCode::AccessControlListNotSupported,
         AccessRefusal::AclGrantsOthers => ErrorCode::InvalidBucketAclWithObjectOwnership,
         AccessRefusal::MalformedPolicy(_) => ErrorCode::MalformedPolicy,

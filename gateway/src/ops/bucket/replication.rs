@@ -128,14 +128,9 @@ impl Handler {
             source,
             &format!("arn:aws:s3:::{destination}"),
         )?;
+        // The transaction that stores the route checks the account's grant.
         if destination.link.is_some() {
-            return match source.bucket.owner.is_first() {
-                true => Ok(None),
-                false => Err(S3Error::message(
-                    ErrorCode::AccessDenied,
-                    "Only buckets of the first account can use links.",
-                )),
-            };
+            return Ok(None);
         }
         let found = self
             .load_context(None, Some(&BucketName::parse(&destination.bucket)?))

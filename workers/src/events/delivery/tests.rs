@@ -318,6 +318,7 @@ fn rules_of(number: u64) -> Notifications {
         suffix: None,
         is_capitalized: false,
         author: None,
+        owner_id: None,
     };
     Notifications {
         bucket_name: "b".to_owned(),

@@ -1,10 +1,13 @@
 //! The `[[link]]` and `[[webhook]]` entries of an export, without their secrets. A *link* is another
 //! S3 service, registered with its address and a key.
 
+use std::collections::BTreeMap;
+
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView};
 
-use super::document::{Document, Entry, size};
+use super::document::{Document, Entry, list, size};
+use super::string_table;
 use crate::Admin;
 
 impl Admin {
@@ -34,7 +37,11 @@ impl Admin {
                 .with("url", Some(webhook.url))
                 .with("allow_private", webhook.allow_private.then_some(true))
                 .with("allow_loopback", webhook.allow_loopback.then_some(true))
-                .with("allow_link_local", webhook.allow_link_local.then_some(true));
+                .with("allow_link_local", webhook.allow_link_local.then_some(true))
+                .with(
+                    "grants",
+                    list(webhook.grants.into_iter().map(|it| it.account)),
+                );
             file.push(entry.with_comment(webhook.has_token.then_some(comment)));
         }
         Ok(())
@@ -47,6 +54,10 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         true => "To create this link in another store, add access_key, secret_file and token_file.",
         false => "To create this link in another store, add secret_file.",
     };
+    let grants = link.grants.into_iter();
+    let grants: BTreeMap<String, String> = grants
+        .filter_map(|it| Some((it.remote_bucket?, it.account)))
+        .collect();
     Ok(Entry::named("link", &link.name)
         .with("url", Some(link.url))
         .with(
@@ -63,5 +74,6 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         .with("allow_loopback", link.allow_loopback.then_some(true))
         .with("limit", link.bytes_per_second.map(size))
         .with("parallel", parallel.map(u32::try_from).transpose()?)
+        .with("grants", string_table(&grants))
         .with_comment(Some(comment)))
 }

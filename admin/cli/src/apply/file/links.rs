@@ -1,9 +1,11 @@
 //! The `[[link]]` sections of a cluster file. A *link* is another S3 service, registered with its
 //! address and a key. The secrets are read from separate files.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use holdfast_admin_api::grants::GrantView;
 use holdfast_admin_api::links::registry::LinkFields;
 use holdfast_runtime::read_text;
 use serde::{Deserialize, Deserializer};
@@ -30,6 +32,8 @@ pub(in crate::apply) struct LinkEntry {
     #[serde(default, deserialize_with = "limit")]
     limit: Option<u64>,
     parallel: Option<usize>,
+    /// For each remote bucket, the account that may replicate to it, by name or id.
+    grants: Option<BTreeMap<String, String>>,
     #[serde(skip)]
     secret: Option<String>,
     #[serde(skip)]
@@ -46,6 +50,14 @@ enum Addressing {
 impl LinkEntry {
     pub(in crate::apply) fn name(&self) -> &str {
         self.name.get_ref()
+    }
+
+    pub(in crate::apply) fn grants(&self) -> Option<Vec<GrantView>> {
+        let grant = |(bucket, account): (&String, &String)| GrantView {
+            account: account.clone(),
+            remote_bucket: Some(bucket.clone()),
+        };
+        Some(self.grants.as_ref()?.iter().map(grant).collect())
     }
 
     /// Returns the link's settings in the form that the server stores.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use holdfast_admin_api::grants::GrantView;
 use holdfast_admin_api::webhooks::CreateWebhook;
 use serde::Deserialize;
 use toml::Spanned;
@@ -24,6 +25,8 @@ pub(in crate::apply) struct WebhookEntry {
     allow_loopback: bool,
     #[serde(default)]
     allow_link_local: bool,
+    /// The accounts that may use the webhook, by name or id.
+    grants: Option<Vec<String>>,
     #[serde(skip)]
     token: Option<String>,
 }
@@ -31,6 +34,14 @@ pub(in crate::apply) struct WebhookEntry {
 impl WebhookEntry {
     pub(in crate::apply) fn name(&self) -> &str {
         self.name.get_ref()
+    }
+
+    pub(in crate::apply) fn grants(&self) -> Option<Vec<GrantView>> {
+        let grant = |account: &String| GrantView {
+            account: account.clone(),
+            remote_bucket: None,
+        };
+        Some(self.grants.as_ref()?.iter().map(grant).collect())
     }
 
     pub(in crate::apply) fn request(&self) -> CreateWebhook {

@@ -19,8 +19,8 @@ use holdfast_identity::{
 use serde_json::{Value, json};
 
 use super::state::{
-    ATTACHMENTS, AccessState, BUCKETS, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS,
-    text,
+    ATTACHMENTS, AccessState, BUCKETS, DOCUMENTS, ENTITIES, GRANTS, INLINE, KEYS, MEMBERS, Row,
+    SETTINGS, text,
 };
 use super::statements::{self, in_both, is_covered, is_deny, narrowed, normalized};
 use crate::identity::AUDIT_LOG_SETTING;
@@ -56,6 +56,7 @@ pub(super) fn narrow(
     merge.narrow_identity_policies();
     merge.narrow_providers();
     merge.add_kept_policies();
+    merge.narrow_account_grants();
     merge.narrow_buckets();
     merge.revoke_former_names();
 }
@@ -348,6 +349,17 @@ impl Merge<'_> {
         }
     }
 
+    /// Removes the grants of webhooks and remote buckets that were withdrawn since the backup.
+    fn narrow_account_grants(&mut self) {
+        let old = self.old;
+        for (key, row) in old.rows(GRANTS) {
+            if !self.grants.rows(GRANTS).contains_key(key) {
+                self.restored.rows_mut(GRANTS).remove(key);
+                self.report_change(&grant_name(row), "stays withdrawn");
+            }
+        }
+    }
+
     /// Narrows the policy and settings of each bucket that exists in both states.
     fn narrow_buckets(&mut self) {
         let old = self.old;
@@ -504,6 +516,7 @@ pub(super) fn unverified_access(
             lines.insert(entity_name(restored, &id[0]));
         }
     }
+    lines.extend(rows_not_in_newer(GRANTS).map(|it| grant_name(it.1)));
     for (_, setting) in rows_not_in_newer(SETTINGS) {
         let (name, value) = (
             bucket_name(restored, setting.number("bucket_id")),
@@ -620,6 +633,13 @@ fn key_name(state: &AccessState, key: &Row) -> String {
         Cell::Null => format!("root key {name}{}", account_suffix(key)),
         user => format!("key {name} of {}", entity_name(state, &user)),
     }
+}
+
+fn grant_name(grant: &Row) -> String {
+    let target = format!("{}/{}", grant.text("target"), grant.text("remote_bucket"));
+    let (kind, account) = (grant.text("kind"), grant.text("account_id"));
+    let target = target.trim_end_matches('/');
+    format!("the grant of {kind} {target} to account {account}")
 }
 
 fn account_suffix(row: &Row) -> String {

@@ -7,7 +7,8 @@ use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
 use super::objects::{AclAndTags, Changes};
-use super::state::{AccessState, BUCKETS, CHANGED_TABLES, Row, text};
+use super::state::{AccessState, BUCKETS, CHANGED_TABLES, GRANTS, Row, text};
+use crate::events::NotificationRule;
 use crate::model::{Attributes, BucketId, VersionId};
 use crate::objects::lookup::row_check::{self, Columns};
 use crate::recovery::backup::RestoreError;
@@ -17,6 +18,8 @@ use crate::recovery::image::{Cell, Target, arguments, of_postgres, of_sqlite, qu
 #[derive(Debug, Default)]
 pub struct Revocations {
     statements: Vec<(String, Vec<Cell>)>,
+    /// The grants of webhooks that stay withdrawn.
+    webhook_grants: Vec<Row>,
     objects: Option<Changes>,
 }
 
@@ -64,8 +67,12 @@ impl Revocations {
                 ));
             }
         }
+        let withdrawn = (old.rows(GRANTS).iter()).filter(|(key, row)| {
+            row.text("kind") == "webhook" && !restored.rows(GRANTS).contains_key(*key)
+        });
         Self {
             statements,
+            webhook_grants: withdrawn.map(|it| it.1.clone()).collect(),
             objects,
         }
     }
@@ -75,6 +82,10 @@ impl Revocations {
         &self,
         mut database: Target<'_>,
     ) -> Result<(), RestoreError> {
+        // This comes first, because it selects buckets by their owners in the backup.
+        for grant in &self.webhook_grants {
+            remove_event_rules(&mut database, grant).await?;
+        }
         for (sql, cells) in &self.statements {
             each_row(&mut database, sql.clone(), cells, &mut drop).await?;
         }
@@ -88,6 +99,31 @@ impl Revocations {
         }
         Ok(())
     }
+}
+
+/// Removes the notification rules that use a withdrawn grant. They were removed before the
+/// withdrawal, and would otherwise send events again.
+async fn remove_event_rules(database: &mut Target<'_>, grant: &Row) -> sqlx::Result<()> {
+    let sql = "SELECT notification_number, rules FROM notifications WHERE bucket_id IN \
+               (SELECT bucket_id FROM buckets WHERE owner_id = $1)";
+    let mut rule_sets = Vec::new();
+    let add = &mut |cells| rule_sets.push(Row::of_columns(&["number", "rules"], cells));
+    each_row(database, sql.to_owned(), &[grant.cell("account_id")], add).await?;
+    for set in rule_sets {
+        let Ok(mut rules) = serde_json::from_str::<Vec<NotificationRule>>(set.text("rules")) else {
+            continue;
+        };
+        rules.retain(|it| it.webhook != grant.text("target"));
+        let rules = serde_json::json!(rules).to_string();
+        let update = "UPDATE notifications SET rules = $2 WHERE notification_number = $1";
+        let delete =
+            "DELETE FROM notification_uses WHERE notification_number = $1 AND webhook = $2";
+        for (sql, value) in [(update, text(rules)), (delete, grant.cell("target"))] {
+            let values = [set.cell("number"), value];
+            each_row(database, sql.to_owned(), &values, &mut drop).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Replaces the ACL and tags of one version, and recomputes its row's checksum.

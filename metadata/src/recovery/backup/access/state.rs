@@ -28,17 +28,19 @@ pub(super) const DOCUMENTS: &str = "iam_policy_versions";
 pub(super) const MEMBERS: &str = "iam_members";
 pub(super) const INLINE: &str = "iam_inline_policies";
 pub(super) const ATTACHMENTS: &str = "iam_attachments";
+pub(super) const GRANTS: &str = "account_grants";
 pub(super) const SETTINGS: &str = "bucket_settings";
 pub(super) const BUCKETS: &str = "buckets";
 
 /// The tables that a restore may change, with their primary keys. All but the last are IAM tables.
-pub(super) const CHANGED_TABLES: [(&str, &[&str]); 7] = [
+pub(super) const CHANGED_TABLES: [(&str, &[&str]); 8] = [
     (KEYS, &["access_key"]),
     (ENTITIES, &["entity_id"]),
     (DOCUMENTS, &["policy_id", "version"]),
     (MEMBERS, &["user_id", "group_id"]),
     (INLINE, &["holder_id", "folded_name"]),
     (ATTACHMENTS, &["holder_id", "policy_arn"]),
+    (GRANTS, &["kind", "target", "remote_bucket", "account_id"]),
     (SETTINGS, &["bucket_id", "name"]),
 ];
 const READ_ONLY_TABLES: [&str; 4] = ["meta", "backups", "drive_marks", BUCKETS];
