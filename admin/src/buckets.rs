@@ -2,6 +2,7 @@
 //! policy.
 
 pub(crate) mod configuration;
+pub(crate) mod owner;
 pub(crate) mod quotas;
 pub(crate) mod rate_limits;
 pub(crate) mod read_modes;
@@ -120,7 +121,7 @@ async fn set_policy(
     };
     if change.account.is_some() {
         return Err(AdminError::invalid(
-            "the owner of a bucket can't be changed",
+            "this route can't change a bucket's owner: use `holdfast admin bucket move`",
         ));
     }
     catalog.policy(&policy).await?;

@@ -359,3 +359,21 @@ def test_an_earlier_state_of_the_journal_gets_the_revocations_of_the_newest():
         assert [it.name for it in (lab.folder / "volume").iterdir()] == ["cluster.env"]
         lab.start()
         assert (lab.rights("ann"), lab.read("data", "a")) == (set(), b"x")
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgres"])
+def test_a_restore_returns_no_moved_bucket_to_its_old_owner(kind):
+    with Lab(kind) as lab:
+        lab.admin("iam account create old")
+        lab.admin("iam account create new")
+        moves = {"to-first": "holdfast", "to-later": "later", "to-new": "new"}
+        for bucket in moves:
+            lab.admin(f"bucket create {bucket} --account old")
+        lab.backup()
+        lab.admin("iam account create later")
+        for bucket, account in moves.items():
+            lab.admin(f"bucket move {bucket} --to {account} --yes")
+        change = "keeps its later owner, or goes to the first account if the backup lacks that owner"
+        assert set(lab.restore()) == {f"bucket {it} {change}" for it in moves}
+        owners = {it["name"]: it["owner"] for it in json.loads(lab.admin("--json bucket list"))["buckets"]}
+        assert [owners[it] for it in moves] == ["holdfast", "holdfast", "new"]

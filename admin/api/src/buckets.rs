@@ -1,6 +1,7 @@
 //! The API for buckets.
 
 pub mod configuration;
+pub mod owner;
 pub mod quotas;
 pub mod rate_limits;
 pub mod read_modes;

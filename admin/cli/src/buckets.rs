@@ -1,5 +1,6 @@
-//! `holdfast admin bucket`: lists, creates, configures and deletes buckets.
+//! `holdfast admin bucket`: lists, creates, configures, moves and deletes buckets.
 
+mod owner;
 pub(crate) mod quota;
 pub(crate) mod rate_limit;
 mod read_mode;
@@ -14,6 +15,7 @@ use holdfast_admin_api::buckets::{BucketChange, BucketView};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::endpoint::route::DeletedView;
 
+use crate::buckets::owner::BucketMoveArgs;
 use crate::buckets::quota::BucketQuotaArgs;
 use crate::buckets::rate_limit::BucketRateArgs;
 use crate::buckets::read_mode::BucketReadModeArgs;
@@ -26,7 +28,7 @@ use crate::{Admin, done};
 
 #[derive(Debug, Subcommand)]
 pub enum BucketCommand {
-    /// List the buckets with their usage and limits.
+    /// List the buckets of all accounts with their owners, usage and limits.
     List,
     /// Create a bucket.
     Create(BucketCreateArgs),
@@ -40,6 +42,8 @@ pub enum BucketCommand {
         /// The bucket.
         name: String,
     },
+    /// Move a bucket to another account, without copying its objects.
+    Move(BucketMoveArgs),
     /// Set the storage policy for new objects of a bucket.
     SetPolicy {
         /// The bucket.
@@ -111,6 +115,7 @@ impl Admin {
                 let request = api::SetBucketStoragePolicy::new(name).with(&change);
                 self.show(request, done).await
             }
+            BucketCommand::Move(args) => self.move_bucket(args).await,
             BucketCommand::Reencode(args) => self.reencode(args).await,
             BucketCommand::ReadMode(args) => self.read_mode(args).await,
             BucketCommand::Switch(SwitchCommand(request)) => self.show(request, done).await,

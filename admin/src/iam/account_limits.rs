@@ -57,7 +57,7 @@ pub(crate) async fn find(catalog: &Catalog, account: &str) -> Reply<AccountRecor
     })
 }
 
-async fn view(catalog: &Catalog, account: AccountRecord) -> Reply<AccountLimitsView> {
+pub(crate) async fn view(catalog: &Catalog, account: AccountRecord) -> Reply<AccountLimitsView> {
     let (limit_kind, id) = (RateLimited::Account, account.id.to_string());
     let AccountUsage { quota, used } = catalog.metadata.account_usage(account.id).await?;
     let limit = catalog.metadata.rate_limit(limit_kind, &id).await?;

@@ -211,17 +211,9 @@ pub async fn set_default_encryption(
     bucket: &str,
     value: Option<String>,
 ) -> Result<()> {
-    tx.run_sequentially(&[Lock::bucket(bucket).exclusive()])
-        .await?;
-    let changed = tx
-        .execute(
-            "UPDATE buckets SET encryption = $2 WHERE name = $1",
-            values![bucket, value.as_deref()],
-        )
-        .await?;
-    if changed == 0 {
-        return Err(MetadataError::NoSuchBucket);
-    }
+    lock_exclusive(tx, bucket).await?;
+    let sql = "UPDATE buckets SET encryption = $2 WHERE name = $1";
+    tx.execute(sql, values![bucket, value.as_deref()]).await?;
     Ok(())
 }
 
@@ -268,7 +260,7 @@ pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
 pub(crate) async fn lock_shared(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::lock_and_fetch(tx, Lock::bucket(name).share(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
-    tx.pin.check_bucket(bucket.id)?;
+    tx.pin.check_bucket(bucket.id, bucket.owner)?;
     Ok(bucket)
 }
 
@@ -283,7 +275,7 @@ pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Opti
 pub(crate) async fn lock_exclusive(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
-    tx.pin.check_bucket(bucket.id)?;
+    tx.pin.check_bucket(bucket.id, bucket.owner)?;
     Ok(bucket)
 }
 
@@ -301,13 +293,13 @@ pub(crate) async fn lock_exclusive_by_id(
 /// configuration.
 pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Result<(BucketId, i64)> {
     let statement = Statement::new(
-        "SELECT bucket_id, notification FROM buckets WHERE name = $1",
+        "SELECT bucket_id, notification, owner_id FROM buckets WHERE name = $1",
         values![name],
     );
     let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), statement).await?;
     let row = row.ok_or(MetadataError::NoSuchBucket)?;
     let bucket = BucketId(row.signed(0)?);
-    tx.pin.check_bucket(bucket)?;
+    tx.pin.check_bucket(bucket, reads::account_id(&row, 2)?)?;
     Ok((bucket, row.signed(1)?))
 }
 

@@ -20,6 +20,8 @@ pub struct BucketMode {
     pub has_foreign_ids: bool,
     /// Whether the bucket replicates to another bucket.
     pub has_routes: bool,
+    /// Whether a move to another account is checking the bucket's objects, or was interrupted then.
+    pub(crate) is_moving: bool,
 }
 
 /// The source of the objects for which a bucket has no rows. The values are the stored bits.
@@ -43,6 +45,7 @@ pub(crate) enum HistoryMode {
 
 const FOREIGN_IDS: u64 = 32;
 const ROUTES: u64 = 64;
+const MOVING: u64 = 128;
 
 impl BucketMode {
     /// Whether the bucket inherits objects from another. An existing bucket can never become a
@@ -84,6 +87,7 @@ impl BucketMode {
             history: histories.find(|it| has(*it as u64)).unwrap_or_default(),
             has_foreign_ids: has(FOREIGN_IDS),
             has_routes: has(ROUTES),
+            is_moving: has(MOVING),
         }
     }
 
@@ -91,7 +95,8 @@ impl BucketMode {
         let bits = self.base as u64
             | self.history as u64
             | (u64::from(self.has_foreign_ids) * FOREIGN_IDS)
-            | (u64::from(self.has_routes) * ROUTES);
+            | (u64::from(self.has_routes) * ROUTES)
+            | (u64::from(self.is_moving) * MOVING);
         (bits != 0).then_some(bits)
     }
 }
@@ -185,7 +190,7 @@ mod tests {
     #[test]
     fn stored_bits_keep_their_meaning() {
         // No release stores two bases, or a full history that is off.
-        for bits in (0..128_u64).filter(|it| (it & 0b1_1100).count_ones() < 2 && it & 3 != 2) {
+        for bits in (0..256_u64).filter(|it| (it & 0b1_1100).count_ones() < 2 && it & 3 != 2) {
             let stored = (bits != 0).then_some(bits);
             let mode = BucketMode::from_bits(stored);
             let flags = [
@@ -196,8 +201,12 @@ mod tests {
                 mode.is_importing(),
                 mode.has_foreign_ids,
                 mode.has_routes,
+                mode.is_moving,
             ];
-            assert_eq!(flags, [1, 2, 4, 8, 16, 32, 64].map(|bit| bits & bit != 0));
+            assert_eq!(
+                flags,
+                [1, 2, 4, 8, 16, 32, 64, 128].map(|bit| bits & bit != 0)
+            );
             assert_eq!(mode.bits(), stored);
         }
     }

@@ -1,5 +1,6 @@
 //! Creates metadata handles whose commands change only the bucket or version that was authorized.
 
+use holdfast_identity::AccountId;
 use uuid::Uuid;
 
 use super::Metadata;
@@ -13,6 +14,14 @@ impl Metadata {
         let mut pinned = self.clone();
         pinned.pin.bucket = Some(bucket);
         pinned
+    }
+
+    /// A handle whose commands fail with `Conflict` if the bucket that they name belongs to another
+    /// account.
+    #[must_use]
+    pub fn for_owner(mut self, owner: AccountId) -> Self {
+        self.pin.owner = Some(owner);
+        self
     }
 
     /// A handle whose changes of tags and locks fail with `NoSuchVersion` if the version that they

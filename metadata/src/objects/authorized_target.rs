@@ -2,8 +2,9 @@
 //!
 //! Commands refer to buckets and versions by names, which can be reused. Another account may create
 //! a bucket with the same name during a long upload, and every unversioned object has the id
-//! `null`.
+//! `null`. The bucket may also move to another account meanwhile.
 
+use holdfast_identity::AccountId;
 use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
@@ -14,6 +15,7 @@ use crate::objects::write_order::WriteOrder;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct AuthorizedTarget {
     pub(crate) bucket: Option<BucketId>,
+    pub(crate) owner: Option<AccountId>,
     pub(crate) version: Option<Uuid>,
     /// Set for a client's write, which must not change a key that a later request has changed.
     pub(crate) write_order: Option<WriteOrder>,
@@ -32,9 +34,12 @@ impl AuthorizedTarget {
             .is_some_and(|it| it.is_overtaken(last_arrived_ms))
     }
 
-    pub(crate) fn check_bucket(self, found: BucketId) -> Result<()> {
-        match self.bucket {
-            Some(authorized) if authorized != found => Err(MetadataError::NoSuchBucket),
+    pub(crate) fn check_bucket(self, found: BucketId, owner: AccountId) -> Result<()> {
+        match (self.bucket, self.owner) {
+            (Some(authorized), _) if authorized != found => Err(MetadataError::NoSuchBucket),
+            (_, Some(authorized)) if authorized != owner => Err(MetadataError::conflict(
+                "the bucket was moved to another account during this request: repeat the request",
+            )),
             _ => Ok(()),
         }
     }

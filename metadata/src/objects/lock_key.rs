@@ -87,7 +87,7 @@ impl BucketRead {
         let bucket = buckets::commands::read_for_write(
             &rows.row(self.0).ok_or(MetadataError::NoSuchBucket)?,
         )?;
-        self.1.check_bucket(bucket.id)?;
+        self.1.check_bucket(bucket.id, bucket.owner)?;
         Ok(bucket)
     }
 }

@@ -111,7 +111,7 @@ pub(super) async fn lock_bucket(
     name: &str,
 ) -> Result<(Bucket, Option<HistoryRow>)> {
     let bucket = buckets::queries::bucket(tx, name).await?;
-    tx.pin.check_bucket(bucket.id)?;
+    tx.pin.check_bucket(bucket.id, bucket.owner)?;
     let history = HistoryRow::lock(tx, bucket.id).await?;
     Ok((bucket, history))
 }

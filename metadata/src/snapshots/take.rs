@@ -50,7 +50,7 @@ impl Apply for NewSnapshot {
         target_buckets.dedup_by_key(|it| it.id);
         let mut begun = Vec::new();
         for bucket in target_buckets {
-            tx.pin.check_bucket(bucket.id)?;
+            tx.pin.check_bucket(bucket.id, bucket.owner)?;
             named::check_regions(tx, &bucket, &self.regions)?;
             let history = HistoryRow::lock(tx, bucket.id).await?;
             let mut history = history.ok_or(MetadataError::SourceChanged)?;

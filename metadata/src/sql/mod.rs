@@ -147,6 +147,7 @@ impl<'c> Tx<'c> {
             reservations: None,
             pin: AuthorizedTarget {
                 bucket: None,
+                owner: None,
                 version: None,
                 write_order: None,
             },

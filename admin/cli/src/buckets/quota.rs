@@ -65,7 +65,7 @@ pub(crate) fn short(quota: &QuotaView) -> String {
     }
 }
 
-fn limits(quota: &QuotaView) -> String {
+pub(super) fn limits(quota: &QuotaView) -> String {
     match (quota.bytes, quota.objects) {
         (None, None) => "no limit".to_owned(),
         (Some(limit), None) => bytes(limit),

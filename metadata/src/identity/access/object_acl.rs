@@ -29,6 +29,7 @@ impl Apply for SetObjectAcl {
         let not_found_error = || self.version.not_found();
         let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
         let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
+        tx.pin.check_bucket(bucket.id, bucket.owner)?;
         // The bucket owner's private ACL is in force even while ACLs are disabled, so it needs no
         // check. Setting it removes any grants that are stored but ignored while ACLs are disabled.
         if self.access.owner.id != bucket.owner || !self.access.acl.is_private(bucket.owner) {

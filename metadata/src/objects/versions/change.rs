@@ -17,6 +17,7 @@ use super::dating::LifecycleSchedule;
 use super::drop_bytes::{Disposal, SliceRemoval};
 use super::write::{ExistingVersion, NewVersion, WriteTarget};
 use super::{effects, rows};
+use crate::buckets::owner::objects::interrupt_move;
 use crate::buckets::quota;
 use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
@@ -286,6 +287,7 @@ impl<'c> KeyChange<'c> {
         self.add_rows(tx, &mut writes);
         writes.extend(self.import_override(tx));
         writes.extend(self.change_log());
+        writes.extend(interrupt_move(self.target.bucket, &self.checksummed_json));
         if let Some((classes, uid)) = &self.classes {
             writes.extend(classes.check_blobs_of(uid));
         }

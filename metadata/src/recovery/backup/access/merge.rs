@@ -374,6 +374,14 @@ impl Merge<'_> {
                 self.restored.rows_mut(BUCKETS).insert(id.clone(), row);
                 self.report_change(&name, "keeps its later default encryption");
             }
+            if let Some(later) = self.grants.rows(BUCKETS).get(id)
+                && later.text("owner_id") != bucket.text("owner_id")
+                && let Some(row) = self.restored.rows_mut(BUCKETS).get_mut(id)
+            {
+                row.set("owner_id", later.text("owner_id"));
+                let change = "keeps its later owner, or goes to the first account if the backup lacks that owner";
+                self.report_change(&name, change);
+            }
             let id = &id[0];
             let read = |state: &AccessState| {
                 statements::statements_of(settings(state, id).0.get(POLICY).map_or("", |it| it))

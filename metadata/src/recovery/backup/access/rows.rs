@@ -59,7 +59,16 @@ impl Revocations {
             ));
         }
         for (id, bucket) in restored.rows(BUCKETS) {
-            if old.rows(BUCKETS).get(id) != Some(bucket) {
+            let before = old.rows(BUCKETS).get(id);
+            let has_changed =
+                |column: &str| before.is_some_and(|it| it.cell(column) != bucket.cell(column));
+            if has_changed("owner_id") {
+                // An account that does not exist yields NULL, which stands for the first account.
+                let sql = "UPDATE buckets SET owner_id = (SELECT account_id FROM accounts WHERE account_id = $2) \
+                           WHERE bucket_id = $1";
+                statements.push((sql.to_owned(), vec![id[0].clone(), bucket.cell("owner_id")]));
+            }
+            if has_changed("encryption") {
                 let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";
                 statements.push((
                     sql.to_owned(),

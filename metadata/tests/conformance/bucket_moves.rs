@@ -1,0 +1,163 @@
+//! Moving a bucket to another account.
+
+use std::assert_matches;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_identity::{Account, AccountId, ObjectAccess};
+use holdfast_macros::boxed;
+use holdfast_metadata::command::PutObject;
+use holdfast_metadata::identity::{AUDIT_LOG_SETTING, BucketAccessChange, IamChange};
+use holdfast_metadata::model::{Bucket, Encryption, KmsEncryption, Quota, Usage};
+use holdfast_metadata::{MetadataError, StatementHook};
+use tokio::sync::Semaphore;
+
+use super::iam::{change, second_account};
+use super::world::World;
+
+super::on_both! {
+    a_moved_bucket_takes_its_totals_and_refuses_the_old_owners_writes,
+    each_obstacle_refuses_the_move,
+    an_acl_that_is_written_behind_the_scan_refuses_the_move,
+}
+
+/// Creates the bucket `b` with one object, and a second account.
+async fn prepare(world: &World) -> (Bucket, AccountId) {
+    let account = IamChange::PutAccount(second_account());
+    change(world, vec![account]).await.unwrap();
+    assert!(world.metadata.finish_upgrade().await.unwrap());
+    let bucket = world.bucket("b").await;
+    world.put("b", "k", 10, "e").await;
+    (bucket, second_account().id)
+}
+
+fn put_with_acl(world: &World, key: &str) -> PutObject {
+    let mut put = world.put_of("b", key, 0, "e");
+    put.attributes.access = Some(ObjectAccess::private(Account::first()));
+    put
+}
+
+async fn a_moved_bucket_takes_its_totals_and_refuses_the_old_owners_writes(world: World) {
+    let metadata = &world.metadata;
+    let (bucket, to) = prepare(&world).await;
+    // A client's metadata must not be mistaken for a stored ACL.
+    let mut lookalike = world.put_of("b", "lookalike", 0, "e");
+    lookalike.attributes.user = BTreeMap::from([("access".into(), r#""access":{"#.into())]);
+    metadata.put_object(lookalike).await.unwrap();
+    let old_owner = metadata.for_bucket(bucket.id).for_owner(bucket.owner);
+
+    metadata.move_bucket(&bucket, to).await.unwrap();
+    let moved = metadata.bucket("b").await.unwrap();
+    assert_eq!((moved.id, moved.owner), (bucket.id, to));
+    assert_eq!(moved.mode, bucket.mode);
+    for (account, versions, bytes) in [(AccountId::FIRST, 0, 0), (to, 2, 10)] {
+        let used = metadata.account_usage(account).await.unwrap().used;
+        assert_eq!(used, Usage { versions, bytes });
+    }
+    let late_put = old_owner.put_object(world.put_of("b", "late", 0, "e"));
+    assert_matches!(late_put.await, Err(MetadataError::Conflict(_)));
+    let late_change = old_owner.change_bucket_access(bucket.id, BucketAccessChange::Block(None));
+    assert_matches!(late_change.await, Err(MetadataError::Conflict(_)));
+    let late_default = old_owner.set_default_encryption("b", None);
+    assert_matches!(late_default.await, Err(MetadataError::Conflict(_)));
+
+    metadata.move_bucket(&moved, bucket.owner).await.unwrap();
+    assert_eq!(metadata.bucket("b").await.unwrap(), bucket);
+}
+
+async fn each_obstacle_refuses_the_move(world: World) {
+    let metadata = &world.metadata;
+    let (bucket, to) = prepare(&world).await;
+    let assert_refused = async |cause: &str| {
+        let obstacles = metadata.move_obstacles(&bucket, to).await.unwrap();
+        assert!(
+            obstacles.len() == 1 && obstacles[0].contains(cause),
+            "{obstacles:?}"
+        );
+        let error = metadata.move_bucket(&bucket, to).await.unwrap_err();
+        assert!(error.to_string().contains(&obstacles[0]), "{error}");
+        let after = metadata.bucket("b").await.unwrap();
+        assert_eq!((after.owner, after.mode), (bucket.owner, bucket.mode));
+    };
+
+    metadata
+        .put_object(put_with_acl(&world, "a"))
+        .await
+        .unwrap();
+    assert_refused("\"a\" has a stored owner and ACL").await;
+    let mut put = world.put_of("b", "a", 0, "e");
+    put.attributes.encryption = Some(Encryption::Kms(Box::new(KmsEncryption {
+        key_id: "main".to_owned(),
+        key_name: "main".to_owned(),
+        context: BTreeMap::new(),
+        wrapped: "key".to_owned(),
+    })));
+    metadata.put_object(put).await.unwrap();
+    assert_refused("\"a\" is encrypted with a KMS key").await;
+    world.delete("b", "a").await;
+
+    let quota = |bytes| Quota {
+        bytes: Some(bytes),
+        objects: None,
+    };
+    metadata.set_account_quota(to, quota(9)).await.unwrap();
+    assert_refused("quota of 9 bytes").await;
+    metadata.set_account_quota(to, quota(10)).await.unwrap();
+
+    let mark = |value| metadata.set_bucket_setting("b", AUDIT_LOG_SETTING, value);
+    mark(Some("1".to_owned())).await.unwrap();
+    assert_refused("audit log").await;
+    mark(None).await.unwrap();
+
+    world.upload("b", "large").await;
+    assert_refused("unfinished uploads").await;
+}
+
+/// Pauses the first scan after it has passed all versions.
+struct PauseScan {
+    has_paused: AtomicBool,
+    paused: Semaphore,
+    resume: Semaphore,
+}
+
+#[boxed]
+impl StatementHook for PauseScan {
+    async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
+        if sql.contains("SELECT key FROM fallbacks WHERE bucket_id = $1 AND key > $2")
+            && !self.has_paused.swap(true, Ordering::SeqCst)
+        {
+            self.paused.add_permits(1);
+            self.resume.acquire().await.unwrap().forget();
+        }
+        Ok(())
+    }
+}
+
+async fn an_acl_that_is_written_behind_the_scan_refuses_the_move(world: World) {
+    let hook = Arc::new(PauseScan {
+        has_paused: AtomicBool::new(false),
+        paused: Semaphore::new(0),
+        resume: Semaphore::new(0),
+    });
+    let world = world.reopened(hook.clone()).await;
+    let metadata = &world.metadata;
+    let (bucket, to) = prepare(&world).await;
+    let move_during = async |put: PutObject| {
+        hook.has_paused.store(false, Ordering::SeqCst);
+        let write = async {
+            hook.paused.acquire().await.unwrap().forget();
+            metadata.put_object(put).await.unwrap();
+            hook.resume.add_permits(1);
+        };
+        tokio::join!(metadata.move_bucket(&bucket, to), write).0
+    };
+
+    let error = move_during(put_with_acl(&world, "a")).await.unwrap_err();
+    assert!(error.to_string().contains("during the check"), "{error}");
+    assert_eq!(metadata.bucket("b").await.unwrap(), bucket);
+
+    world.delete("b", "a").await;
+    move_during(world.put_of("b", "a", 5, "e")).await.unwrap();
+    assert_eq!(metadata.bucket("b").await.unwrap().owner, to);
+}
