@@ -54,6 +54,7 @@ const FILES: &[(&str, &str)] = files![
     "objects/actions.js",
     "objects/browse.js",
     "objects/buckets.js",
+    "objects/owner.js",
     "objects/crc32.js",
     "objects/entries.js",
     "objects/files.js",

@@ -1,10 +1,14 @@
 //! Lists the buckets that a user can see.
 //!
-//! A user who may list all buckets gets S3's bucket list. Other users get the buckets and folders
-//! that their policies name and that they can actually list.
+//! An administrator gets the buckets of all accounts, and a user who may list all buckets of their
+//! own account gets S3's bucket list. Other users get the buckets and folders that their policies
+//! name and that they can actually list.
 
 use std::collections::BTreeSet;
 
+use holdfast_admin::allowed_actions;
+use holdfast_admin_api::api::ListBuckets;
+use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_identity::{Identity, KeyLimit, arn};
 use holdfast_s3::xml::Element;
 use http::{Method, StatusCode};
@@ -27,12 +31,17 @@ struct BucketsView {
     is_all: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct BucketView {
     name: String,
     /// The folder to open, if the user can't list the whole bucket.
     prefix: String,
+    /// The time of creation, as S3 lists it.
     created: Option<String>,
+    /// The same time in an administrator's list.
+    created_ms: Option<u64>,
+    /// Whether it is known to belong to another account.
+    is_foreign: bool,
 }
 
 /// The part of a resource pattern before its first wildcard.
@@ -50,6 +59,13 @@ impl Console {
             request.parameter("prefix").unwrap_or_default(),
             request.parameter("after"),
         );
+        let (identity, now_ms) = (&user.key.identity, self.metadata().now_ms());
+        let origin = user.client.origin();
+        if allowed_actions(identity, origin, now_ms, &self.parts.region).allows(ListBuckets::ACTION)
+        {
+            let view = self.buckets_of_store(identity, &prefix, after.as_deref());
+            return Ok(json(&view.await?));
+        }
         let view = match self.all_buckets(user, &prefix, after.as_deref()).await {
             Err(error) if error.status == StatusCode::FORBIDDEN => {
                 self.named_buckets(user, &prefix, after.as_deref()).await
@@ -57,6 +73,39 @@ impl Console {
             all => all,
         };
         Ok(json(&view?))
+    }
+
+    /// Lists the buckets of all accounts. The admin API lists them too, but with several queries for
+    /// each bucket, which the page must not wait for.
+    async fn buckets_of_store(
+        &self,
+        identity: &Identity,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Reply<BucketsView> {
+        // No name has a control character, and PostgreSQL rejects U+0000.
+        let is_valid = !prefix.contains('\0') && !after.unwrap_or_default().contains('\0');
+        let mut found = match is_valid {
+            true => {
+                self.metadata()
+                    .buckets(prefix, after, PAGE_SIZE + 1)
+                    .await?
+            }
+            false => Vec::new(),
+        };
+        let next = (found.len() > PAGE_SIZE).then(|| found[PAGE_SIZE - 1].name.clone());
+        found.truncate(PAGE_SIZE);
+        let buckets = found.into_iter().map(|it| BucketView {
+            created_ms: Some(it.created_ms),
+            is_foreign: it.owner != identity.account.id,
+            name: it.name,
+            ..BucketView::default()
+        });
+        Ok(BucketsView {
+            buckets: buckets.collect(),
+            next,
+            is_all: true,
+        })
     }
 
     async fn all_buckets(
@@ -79,8 +128,8 @@ impl Console {
             );
             Ok(BucketView {
                 name,
-                prefix: String::new(),
                 created,
+                ..BucketView::default()
             })
         };
         let buckets = list.require("Buckets")?.take_all("Bucket").into_iter();
@@ -117,7 +166,7 @@ impl Console {
                 Ok(_) => buckets.push(BucketView {
                     name: folder.bucket,
                     prefix: folder.prefix,
-                    created: None,
+                    ..BucketView::default()
                 }),
                 Err(error) if error.status.is_client_error() => {}
                 Err(error) => return Err(error),

@@ -15,6 +15,7 @@ import { splitAlias } from "./history/points.js";
 import { browsePage } from "./objects/browse.js";
 import { bucketsPage } from "./objects/buckets.js";
 import { objectPage } from "./objects/object.js";
+import { ownerPage } from "./objects/owner.js";
 import { sharesPage } from "./objects/shares.js";
 import { tray } from "./objects/tray.js";
 import { linksPage } from "./operations/links.js";
@@ -40,6 +41,7 @@ const SECTIONS = [
     symbol: "bucket",
     pages: {
       buckets: bucketsPage,
+      bucket: ownerPage,
       browse: byTime(browsePage, pastFolderPage),
       object: byTime(objectPage, pastObjectPage),
       settings: settingsPage,

@@ -38,6 +38,7 @@ topics![
     storage::nodes,
     storage::policies,
     status::probes,
+    buckets::owner,
     buckets::quotas,
     buckets::rate_limits,
     buckets::read_modes,

@@ -75,6 +75,13 @@ pub struct AllowedActions {
     may_read_usage: bool,
 }
 
+impl AllowedActions {
+    /// Returns whether the user may call the routes of an `admin:` action.
+    pub fn allows(&self, action: &'static str) -> bool {
+        self.admin_actions.contains(&action)
+    }
+}
+
 /// Returns what `identity` may do from `origin`.
 pub fn allowed_actions(
     identity: &Arc<Identity>,

@@ -39,6 +39,7 @@ const ON_CATALOG: &[&[Binding<Catalog>]] = &[
     crate::iam::keys::HANDLERS,
     crate::links::differences::HANDLERS,
     crate::links::routes::HANDLERS,
+    crate::buckets::owner::HANDLERS,
     crate::buckets::quotas::HANDLERS,
     crate::buckets::rate_limits::HANDLERS,
     crate::buckets::read_modes::HANDLERS,

@@ -42,6 +42,11 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
                 .await?;
         }
     }
+    if let Some(key) = key.as_ref().filter(|key| !key.account.is_first()) {
+        // The key's requests count as its account's, so only this line leads back to the administrator.
+        let by = &call.identity()?.access_key_id;
+        tracing::info!(access_key = %key.access_key, account = %key.account, %by, "created an access key in another account");
+    }
     let created = key
         .as_ref()
         .map(|key| format!(" ({})", key.access_key))

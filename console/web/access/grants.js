@@ -85,7 +85,11 @@ export async function grantAccess(kind, entity, save) {
       { name: "folder", label: "Folder", hint: "Such as reports/2030. Leave it empty for the whole bucket." },
       { name: "level", label: "Rights", options: Object.entries(LEVELS).map(([id, it]) => [id, it.title]) },
     ],
-    extra: h("datalist", { id: "buckets" }, buckets.map((it) => h("option", { value: it.name }))),
+    extra: h(
+      "datalist",
+      { id: "buckets" },
+      buckets.filter((it) => !it.is_foreign).map((it) => h("option", { value: it.name })),
+    ),
     submit: "Grant",
     command(values) {
       const policy = policyOf(values, entity.inline);

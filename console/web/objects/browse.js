@@ -12,6 +12,7 @@ import { createFolder, downloadFolder } from "./actions.js";
 import { entries } from "./entries.js";
 import { chooseFiles, droppedFiles } from "./files.js";
 import { listAll, listObjects, listVersions } from "./listing.js";
+import { foreignNotice } from "./owner.js";
 import { upload } from "./uploads.js";
 
 /** The folder that a prefix lies in, with its final slash. */
@@ -48,7 +49,7 @@ export async function browsePage(params) {
         (!history?.entries?.length && nothing(params, folder, uploadFiles())),
       pages,
     ];
-  }, errorNotice);
+  }, async (error) => [await foreignNotice(bucket, error), errorNotice(error)]);
   const toggle = h("input", {
     type: "checkbox",
     checked: Boolean(deleted),

@@ -1,6 +1,6 @@
 // The list of buckets.
 
-import { admin, api, may, s3 } from "../lib/api.js";
+import { admin, api, may, s3, session } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, icon, name, patch } from "../lib/dom.js";
@@ -12,7 +12,8 @@ import { xml } from "../lib/xml.js";
 export async function bucketsPage({ prefix, after, last }) {
   const list = await api("GET", "buckets", { query: { prefix, after } });
   const create = () => button("Create bucket", createBucket, { look: "primary", symbol: "plus" });
-  const open = !list.is_all && button("Open by name", openByName);
+  // A user who sees all buckets as an administrator may still be allowed to list only one folder.
+  const open = (!list.is_all || (session.user && may("ListBuckets"))) && button("Open by name", openByName);
   const next = list.next && { after: list.next, last: list.buckets.at(-1)?.name };
   if (!list.buckets.length && !prefix && !after && !next) {
     return [
@@ -46,7 +47,7 @@ export async function bucketsPage({ prefix, after, last }) {
   ];
 }
 
-/** Sizes take several queries for each bucket, so they are filled in later, and left out if that fails. */
+/** Sizes and owners take several queries for each bucket, so they are filled in later, and left out if that fails. */
 function withSizes(list, query) {
   const box = h("div", bucketTable(list, new Map()));
   const show = ({ buckets }) => patch(box, bucketTable(list, new Map(buckets.map((it) => [it.name, it]))));
@@ -58,19 +59,23 @@ function bucketTable(list, known) {
   const link = (it) => [
     h(
       "a.entry",
-      { href: href("browse", { bucket: it.name, prefix: it.prefix || null }) },
+      { href: href(it.is_foreign ? "bucket" : "browse", { bucket: it.name, prefix: it.prefix || null }) },
       icon("bucket"),
       name(it.prefix ? `${it.name}/${it.prefix}` : it.name),
     ),
     known.get(it.name)?.public && badge("Public", "warning"),
   ];
   const detail = (cell) => (it) => known.has(it.name) && cell(known.get(it.name));
+  const owner = (it) => h("a", { href: href("bucket", { bucket: it.name }) }, it.owner);
+  // The admin API names owners only if the store has several accounts.
+  const hasOwners = [...known.values()].some((it) => it.owner);
   const details = [
+    ...hasOwners ? [["Owner", detail(owner)]] : [],
     ["Objects", detail((it) => number(it.objects.count)), "number wide"],
     ["Size", detail((it) => bytes(it.objects.bytes)), "number"],
     ["Storage policy", detail((it) => it.policy), "wide"],
   ];
-  const created = ["Created", (it) => date(it.created), "wide"];
+  const created = ["Created", (it) => date(it.created ?? it.created_ms), "wide"];
   return table(
     [["Name", link, "main"], ...may("ListBuckets") ? details : [], ...list.is_all ? [created] : []],
     list.buckets,

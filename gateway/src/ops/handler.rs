@@ -76,9 +76,10 @@ impl Handler {
     pub(super) fn for_write(gateway: &Gateway, request: &Arc<Request>, cause: ChangeCause) -> Self {
         let mut handler = Self::for_read(gateway, request);
         if let Some(authorized) = &request.bucket {
-            // Bind the metadata handle to the bucket's id. During a long upload, the bucket may be
-            // deleted and another account may reuse its name.
-            handler.gateway.metadata = gateway.metadata.for_bucket(authorized.bucket.id);
+            // Bind the metadata handle to the bucket's id and owner. During a long upload, it may be
+            // deleted and another account may reuse its name, or it may move to another account.
+            let pinned = gateway.metadata.for_bucket(authorized.bucket.id);
+            handler.gateway.metadata = pinned.for_owner(authorized.bucket.owner);
         }
         let principal = request
             .identity()

@@ -29,6 +29,7 @@ mod access;
 mod audit;
 mod backups;
 mod bounded;
+mod bucket_moves;
 mod buckets;
 mod cached_contexts;
 mod changes;

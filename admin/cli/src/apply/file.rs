@@ -173,7 +173,7 @@ macro_rules! bucket_entry {
         #[serde(deny_unknown_fields)]
         pub(super) struct BucketEntry {
             name: Spanned<String>,
-            /// The owning account, by name or id. It can't be changed later.
+            /// The owning account, by name or id. Only `holdfast admin bucket move` changes it later.
             pub(super) account: Option<String>,
             pub(super) policy: Option<String>,
             #[serde(default, deserialize_with = "values::quota")]

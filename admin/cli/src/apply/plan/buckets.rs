@@ -100,8 +100,9 @@ fn wrong_owner(
     let owner = bucket?.owner.as_deref().unwrap_or(FIRST_NAME);
     account.is_none_or(|it| it.name != owner).then(|| {
         format!(
-            "it belongs to account {owner}, not {wanted}, and an owner can't be changed: correct \
-             `account`, or choose another bucket name"
+            "it belongs to account {owner}, not {wanted}: correct `account`, or first run \
+             `holdfast admin bucket move {} --to {wanted}`",
+            entry.name()
         )
     })
 }
