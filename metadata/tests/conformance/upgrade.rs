@@ -16,7 +16,8 @@ super::on_both! {
 }
 
 const BACK_TO_SCHEMA_21: &str = "DROP FUNCTION holdfast_refuse_older CASCADE; \
-    DROP TABLE usage_traffic, usage_space, usage_folders, usage_sources; \
+    DROP TABLE usage_traffic, usage_space, usage_folders, usage_sources, account_grants; \
+    ALTER TABLE iam_sessions DROP COLUMN signed_in_ms, DROP COLUMN links_of; \
     ALTER TABLE history DROP COLUMN last_change, DROP COLUMN earlier_changes, DROP COLUMN earlier_count; \
     ALTER TABLE heads DROP COLUMN last_arrived_ms; ALTER TABLE parts DROP COLUMN arrived_ms; \
     ALTER TABLE layout_checks DROP COLUMN owner, DROP COLUMN is_underprotected; \
