@@ -115,6 +115,8 @@ pub(crate) enum Command {
     Admin(AdminArgs),
     /// Show who changed or deleted a file, and restore it. Uses an S3 key.
     History(holdfast_admin_cli::FilesArgs),
+    /// Create, list and revoke links to download a folder or to upload into it. Uses an S3 key.
+    Share(holdfast_admin_cli::ShareArgs),
     /// Bring a prefix into a region's cache, wait until it is there, and release it. Uses an S3 key.
     Pin(holdfast_admin_cli::regions::pin::PinArgs),
     /// Benchmark an S3 endpoint and verify its responses.

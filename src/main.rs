@@ -57,6 +57,9 @@ fn main() -> ExitCode {
         Command::History(args) => Runtime::new()
             .map_err(Into::into)
             .and_then(|it| block_on(&it, args.run())),
+        Command::Share(args) => Runtime::new()
+            .map_err(Into::into)
+            .and_then(|it| block_on(&it, args.run())),
         Command::Pin(args) => Runtime::new()
             .map_err(Into::into)
             .and_then(|it| block_on(&it, args.run())),

@@ -1,19 +1,20 @@
-//! Share links: presigned URLs that the gateway accepts only while their record exists.
+//! Creates, lists and revokes share links.
 //!
-//! A link is signed with the user's key. It has the permissions that the key has at each use, and
-//! expires with the key. Links are listed per key and not per user, because a user's restricted key
-//! must not see the links of a more privileged key.
+//! The link of an object is a presigned URL that the gateway accepts only while its record exists.
+//! The gateway itself creates folder links and upload links. Each link has the permissions that its
+//! key has at each use, and expires with that key.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::Body;
 use holdfast_metadata::identity::console::{ConsoleRecord, RecordKind};
+use holdfast_model::share::{SHARE_SEGMENT, Share, ShareKind, ShareLink};
 use holdfast_s3::sigv4::{MAX_PRESIGN_SECS, SHARE_PARAMETER, share_secret};
 use holdfast_s3_client::{Key, Signing, UNSIGNED_PAYLOAD};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{Method, StatusCode};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use uuid::Uuid;
 
 use crate::Console;
@@ -22,40 +23,16 @@ use crate::request::{ApiRequest, read_json};
 use crate::session::Session;
 use crate::user::{User, s3_head, s3_path};
 
-const PAGE_SIZE: usize = 100;
-
 #[derive(Deserialize)]
 struct NewShare {
+    #[serde(default)]
+    kind: ShareKind,
     bucket: String,
     key: String,
     version_id: Option<String>,
     seconds: u64,
-}
-
-/// A share link, stored in the `detail` field of its record.
-#[derive(Serialize, Deserialize)]
-struct Share {
-    bucket: String,
-    key: String,
-    version_id: Option<String>,
-    created_ms: u64,
-    /// The scheme and the authority that the link was made for.
-    origin: String,
-}
-
-#[derive(Serialize)]
-struct ShareView {
-    id: String,
-    #[serde(flatten)]
-    share: Share,
-    expires_ms: u64,
-    url: String,
-}
-
-#[derive(Serialize)]
-struct SharesView {
-    shares: Vec<ShareView>,
-    next: Option<String>,
+    #[serde(default)]
+    max_bytes: u64,
 }
 
 impl Console {
@@ -81,19 +58,65 @@ impl Console {
     }
 
     pub(crate) async fn share(&self, session: &Session, request: &ApiRequest, body: Body) -> Reply {
-        let user = &session.user;
+        let new: NewShare = read_json(body).await?;
+        let (trail, seconds) = (request.trail(), new.seconds);
+        trail.target(Some(&new.bucket), Some(&new.key), new.version_id.as_deref());
+        let (signer, origin) = (self.link_signer(session).await?, self.s3_origin(request));
+        let link = match new.kind {
+            ShareKind::Object => self.share_object(&signer, new, origin).await?,
+            _ => self.share_folder(&signer, &new, &origin).await?,
+        };
+        let record = ConsoleRecord {
+            kind: RecordKind::Share,
+            id: link.id.clone(),
+            owner: self.metadata().share_owner(&signer.key.identity).await?,
+            expires_ms: link.expires_ms,
+            detail: to_json(&link.share),
+        };
+        // The gateway has stored a folder's record already. This still removes it if the session
+        // was revoked meanwhile.
+        self.add_record(session, &record).await?;
+        tracing::info!(
+            id = record.id,
+            bucket = link.share.bucket,
+            key = link.share.key,
+            "created a share link"
+        );
+        trail.detail(format!("share link {} for {seconds} s", record.id));
+        Ok(json(&link))
+    }
+
+    async fn share_folder(&self, signer: &User, new: &NewShare, origin: &str) -> Reply<ShareLink> {
+        let (seconds, max_bytes) = (new.seconds.to_string(), new.max_bytes.to_string());
+        let mut query = vec![
+            ("bucket", new.bucket.as_str()),
+            ("folder", new.key.as_str()),
+            ("seconds", seconds.as_str()),
+        ];
+        if new.kind == ShareKind::Upload {
+            query.push(("upload-bytes", max_bytes.as_str()));
+        }
+        let head = s3_head(Method::POST, SHARE_SEGMENT, "", &query)?;
+        let created = Body::new(self.call_s3(signer, head).await?.into_body());
+        let mut link: ShareLink = read_json(created).await?;
+        // Without `public_url` the gateway returns only the path.
+        if let Some(path) = link.url.as_mut().filter(|it| it.starts_with('/')) {
+            path.insert_str(0, origin);
+        }
+        Ok(link)
+    }
+
+    async fn share_object(&self, signer: &User, new: NewShare, origin: String) -> Reply<ShareLink> {
         let NewShare {
             bucket,
             key,
             version_id,
             seconds,
-        } = read_json(body).await?;
-        request
-            .trail()
-            .target(Some(&bucket), Some(&key), version_id.as_deref());
+            ..
+        } = new;
         if key.is_empty() || !(1..=MAX_PRESIGN_SECS).contains(&seconds) {
             return Err(ConsoleError::invalid(
-                "A link is for one object, and lasts from a second to 7 days.",
+                "The link of an object needs its key, and lasts from a second to 7 days.",
             ));
         }
         if key.split('/').any(|it| it == "." || it == "..") {
@@ -103,62 +126,53 @@ impl Console {
         }
         let query = Vec::from_iter(version_id.as_deref().map(|id| ("versionId", id)));
         let readable = self
-            .call_s3(user, s3_head(Method::HEAD, &bucket, &key, &query)?)
+            .call_s3(signer, s3_head(Method::HEAD, &bucket, &key, &query)?)
             .await;
         readable.map_err(explain_head)?;
         let created_ms = self.metadata().now_ms() / 1000 * 1000;
-        let share = Share {
-            bucket,
-            key,
-            version_id,
-            created_ms,
-            origin: self.s3_origin(request),
-        };
-        let record = ConsoleRecord {
-            kind: RecordKind::Share,
+        let key_expires_ms = signer.key.expires_ms.unwrap_or(u64::MAX);
+        let mut link = ShareLink {
             id: Uuid::now_v7().simple().to_string(),
-            owner: user.owner(),
-            expires_ms: (created_ms + seconds * 1000).min(user.key.expires_ms.unwrap_or(u64::MAX)),
-            detail: to_json(&share),
+            share: Share {
+                bucket,
+                key,
+                version_id,
+                created_ms,
+                origin,
+                access_key: Some(signer.access_key().to_owned()),
+                ..Share::default()
+            },
+            expires_ms: (created_ms + seconds * 1000).min(key_expires_ms),
+            url: None,
         };
-        self.add_record(session, &record).await?;
-        tracing::info!(
-            id = record.id,
-            bucket = share.bucket,
-            key = share.key,
-            "created a share link"
-        );
-        request
-            .trail()
-            .detail(format!("share link {} for {seconds} s", record.id));
-        Ok(json(&self.share_view(user, record)?))
+        link.url = Some(self.presign(signer, &link)?);
+        Ok(link)
     }
 
     pub(crate) async fn shares(&self, user: &User, request: &ApiRequest) -> Reply {
-        let (owner, after) = (user.owner(), request.parameter("after"));
-        let records = self.metadata().console_records(
-            RecordKind::Share,
-            &owner,
-            after.as_deref(),
-            PAGE_SIZE + 1,
-        );
-        let records = records.await?;
-        let next = (records.len() > PAGE_SIZE).then(|| records[PAGE_SIZE - 1].id.clone());
-        let shares = records
-            .into_iter()
-            .take(PAGE_SIZE)
-            .map(|it| self.share_view(user, it));
-        Ok(json(&SharesView {
-            shares: shares.collect::<Reply<_>>()?,
-            next,
-        }))
+        let after = request.parameter("after");
+        let page = self
+            .metadata()
+            .share_links(&user.key.identity, after.as_deref());
+        let mut page = page.await?;
+        for link in &mut page.shares {
+            let signer = link.share.access_key.as_deref();
+            let is_own = signer.is_none_or(|it| it == user.access_key());
+            if is_own && link.share.kind == ShareKind::Object {
+                link.url = Some(self.presign(user, link)?);
+            }
+        }
+        Ok(json(&page))
     }
 
     pub(crate) async fn revoke(&self, user: &User, request: &ApiRequest) -> Reply {
-        if let Some(record) = self.own_record(user, RecordKind::Share, request).await? {
-            self.metadata().remove_console_record(&record).await?;
-            tracing::info!(id = record.id, "revoked a share link");
-            request.trail().detail(format!("share link {}", record.id));
+        let (metadata, id) = (self.metadata(), request.parameter("id").unwrap_or_default());
+        let owner = metadata.share_owner(&user.key.identity).await?;
+        if metadata.revoke_share_link(&owner, &id).await? {
+            tracing::info!(id, "revoked a share link");
+            request.trail().detail(format!("share link {id}"));
+        } else if metadata.share_link(&id).await?.is_some() {
+            return Err(not_own());
         }
         Ok(json(&()))
     }
@@ -173,22 +187,19 @@ impl Console {
     ) -> Reply<Option<ConsoleRecord>> {
         let id = request.parameter("id").unwrap_or_default();
         match self.metadata().console_record(kind, &id).await? {
-            Some(record) if record.owner != user.owner() => Err(ConsoleError::new(
-                StatusCode::FORBIDDEN,
-                "AccessDenied",
-                "It belongs to another access key.",
-            )),
+            Some(record) if record.owner != user.owner() => Err(not_own()),
             found => Ok(found),
         }
     }
 
-    fn share_view(&self, user: &User, record: ConsoleRecord) -> Reply<ShareView> {
-        let share: Share = serde_json::from_str(&record.detail).map_err(ConsoleError::internal)?;
+    /// Returns the address of an object's link. `user` has the key that it was created with.
+    fn presign(&self, user: &User, link: &ShareLink) -> Reply<String> {
+        let share = &link.share;
         let key = Key {
             access_key: user.access_key().to_owned(),
-            secret_key: share_secret(&user.secret, &record.id),
+            secret_key: share_secret(&user.secret, &link.id),
         };
-        let mut parameters = vec![(SHARE_PARAMETER, record.id.as_str())];
+        let mut parameters = vec![(SHARE_PARAMETER, link.id.as_str())];
         parameters.extend(share.version_id.as_deref().map(|id| ("versionId", id)));
         parameters.extend(user.token.as_deref().map(|it| ("X-Amz-Security-Token", it)));
         let target = s3_head(Method::GET, &share.bucket, &share.key, &parameters)?.uri;
@@ -201,20 +212,19 @@ impl Console {
         };
         let host = share.origin.split_once("://").unwrap_or_default().1;
         let path = s3_path(&share.bucket, &share.key);
-        let seconds = record.expires_ms.saturating_sub(share.created_ms) / 1000;
+        let seconds = link.expires_ms.saturating_sub(share.created_ms) / 1000;
         let query = key.presign_get(host, &signing, Duration::from_secs(seconds));
-        let url = format!(
-            "{}{path}?{}",
-            share.origin,
-            query.map_err(ConsoleError::internal)?
-        );
-        Ok(ShareView {
-            id: record.id,
-            share,
-            expires_ms: record.expires_ms,
-            url,
-        })
+        let query = query.map_err(ConsoleError::internal)?;
+        Ok(format!("{}{path}?{query}", share.origin))
     }
+}
+
+fn not_own() -> ConsoleError {
+    ConsoleError::new(
+        StatusCode::FORBIDDEN,
+        "AccessDenied",
+        "It belongs to another access key.",
+    )
 }
 
 /// Adds a message to the error of a HEAD request, whose response has no body.

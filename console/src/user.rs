@@ -50,7 +50,7 @@ impl User {
         &self.key.identity.access_key_id
     }
 
-    /// Returns the owner id for this key's links and jobs. The metadata deletes those records when
+    /// Returns the owner id for this key's jobs. The metadata deletes those records when
     /// the key is recreated.
     pub(crate) fn owner(&self) -> String {
         self.access_key().to_owned()

@@ -1,9 +1,9 @@
 //! Processes a request from its head to its response.
 //!
-//! IAM and website requests are passed to their services. An S3 request is routed here and run by
-//! `operation.rs`. It is served from the region's own database server if its read mode allows that
-//! (`read_modes.rs`), and otherwise from the *leader*, the one that accepts writes. Every response
-//! carries `x-amz-request-id` and `x-amz-id-2`.
+//! IAM, website and share link requests are passed to their services. An S3 request is routed here
+//! and run by `operation.rs`. It is served from the region's own database server if its read mode
+//! allows that (`read_modes.rs`), and otherwise from the *leader*, the one that accepts writes.
+//! Every response carries `x-amz-request-id` and `x-amz-id-2`.
 
 mod cached;
 mod console;
@@ -15,6 +15,7 @@ mod operation;
 mod read_modes;
 mod rewind;
 pub mod service;
+mod share;
 mod streamed;
 mod timing;
 mod website;
@@ -31,6 +32,7 @@ use holdfast_macros::boxed;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Routine, Scheme,
+    without_share_token,
 };
 use holdfast_s3::address::{Addressing, Target};
 use holdfast_s3::cors::{self, Cookies, Preflight};
@@ -64,6 +66,7 @@ use crate::usage::{Counters, Usage};
 
 pub use self::minio::HealthProbe;
 pub use self::read_modes::LocalStore;
+pub(crate) use self::share::ViaLink;
 pub(crate) use self::streamed::{Arrival, OtherWrite};
 
 /// The only body type inside the pipeline. With a type parameter, the pipeline would be compiled
@@ -109,6 +112,8 @@ pub struct Pipeline {
     audit: AuditLog,
     websites: Option<website::Websites>,
     console: Option<(Scheme, SocketAddr)>,
+    /// The start of the addresses of share links, without a final slash.
+    public_url: Option<Arc<str>>,
     verifier: Verifier,
     addressing: Addressing,
     region: Arc<str>,
@@ -137,6 +142,7 @@ impl Pipeline {
             websites: None,
             usage: Usage::new(parts.clock.now_ms()),
             console: None,
+            public_url: None,
             verifier: parts.verifier,
             addressing: parts.addressing,
             region: parts.region.into(),
@@ -224,7 +230,11 @@ impl Pipeline {
         let Ok(entry) = entry else {
             return self.refuse_unaudited(&head, &id);
         };
-        let response = self.respond(&head, body, &id, entry.trail()).await;
+        let response = if self.is_for_share(&head) {
+            Box::pin(self.serve_share(&head, body, &id, entry.trail())).await
+        } else {
+            self.respond(&head, body, &id, entry.trail()).await
+        };
         match entry.finish(response.status(), response.headers()).await {
             Ok(()) => response,
             Err(AuditUnavailable) => self.refuse_unaudited(&head, &id),
@@ -306,6 +316,9 @@ impl Pipeline {
             let error = minio::with_hint(head, error);
             span.record("code", error.code().as_str());
             if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
+                // A share link that was sent to a bucket has its token in the refused key.
+                let reason = reason.to_string();
+                let reason = without_share_token(&reason);
                 span.record("reason", tracing::field::display(reason));
             }
             audit_error(trail, head, &addressing, &error);
@@ -318,6 +331,9 @@ impl Pipeline {
             let mut response = response::error(&error, is_head, head.uri.path(), id, &self.host_id);
             if let Some(reason) = error.abort_reason() {
                 response.extensions_mut().insert(reason);
+            }
+            if head.extensions.get::<ViaLink>().is_some() {
+                response.extensions_mut().insert(error.code());
             }
             response
         });

@@ -35,6 +35,7 @@ pub use abort::AbortReason;
 pub use accept::{Listener, Stopped, bind, serve};
 pub use body::request::{BodyError, RequestBody};
 pub use body::splice::{Pipe, Splicer};
+pub use exchange::without_share_token;
 pub use freezes::{ArrivedAt, freeze_within};
 pub use hyper::ext::ReasonPhrase;
 pub use limits::Limits;

@@ -205,6 +205,19 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ],
     ),
     (
+        "holdfast share create",
+        &[
+            (
+                "Let anyone with the link browse and download a folder for 30 days",
+                "s3://films/trailer/ --for 30d",
+            ),
+            (
+                "Let a customer send up to 50 GiB into a folder",
+                "s3://films/inbox/ --upload 50GiB",
+            ),
+        ],
+    ),
+    (
         "holdfast admin metadata backup",
         &[(
             "Write a backup to a new file on the server's machine",

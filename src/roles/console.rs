@@ -35,7 +35,11 @@ impl Gateway {
             Scheme::Http
         };
         let console_address = settings.has_console.then_some((scheme, addresses.admin));
-        let mut s3 = self.pipeline(&settings.s3).with_console(console_address);
+        let public_url = settings.s3.public_url.as_ref();
+        let mut s3 = self
+            .pipeline(&settings.s3)
+            .with_console(console_address)
+            .with_public_url(public_url);
         if settings.s3.minio_compat {
             s3 = s3.with_minio_compat(health_probe(Arc::clone(&admin)), &settings.s3.cors_origins);
         }
@@ -43,6 +47,7 @@ impl Gateway {
             let minio_pipeline = self
                 .pipeline(minio_settings)
                 .with_console(console_address)
+                .with_public_url(public_url)
                 .with_minio_compat(health_probe(Arc::clone(&admin)), &settings.s3.cors_origins);
             s3 = s3.with_alternative(Arc::clone(&self.has_shared_compat), minio_pipeline);
         }

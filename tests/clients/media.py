@@ -15,7 +15,7 @@ import threading
 import time
 
 import pytest
-from test_policies import admin
+from test_policies import ACCESS_KEY, BINARY, SECRET_KEY, admin
 
 FRAMES = 500
 
@@ -89,6 +89,18 @@ def test_ffmpeg_decodes_the_same_frames_as_from_the_file(film, publish, start, f
     local, remote = (ffmpeg("-ss", start, "-i", source, "-f", "framecrc", "-") for source in [film, url])
     assert remote == local
     assert sum(not line.startswith("#") for line in remote.splitlines()) == frames
+
+
+def test_ffmpeg_plays_a_private_playlist_through_a_folder_link(film, s3, bucket, tmp_path):
+    playlist = tmp_path / "index.m3u8"
+    ffmpeg("-i", film, "-c", "copy", "-f", "hls", "-hls_time", 4, "-hls_list_size", 0, playlist)
+    for path in tmp_path.iterdir():
+        s3.put_object(Bucket=bucket, Key=f"film/{path.name}", Body=path.read_bytes())
+    link = subprocess.run([BINARY, "share", "create", f"s3://{bucket}/film/", "--endpoint", s3.meta.endpoint_url], capture_output=True,
+                          env={"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}, text=True, check=True).stdout.strip()
+    local, remote = (ffmpeg("-i", source, "-f", "framecrc", "-") for source in [playlist, link + playlist.name])
+    assert remote == local
+    assert sum(not line.startswith("#") for line in remote.splitlines()) == FRAMES
 
 
 @pytest.mark.parametrize("segment_seconds", [1, 20])

@@ -16,6 +16,7 @@ mod link;
 pub mod maintenance;
 pub mod mc;
 pub mod regions;
+mod share;
 mod snapshots;
 mod status;
 mod storage;
@@ -39,6 +40,7 @@ use serde::de::DeserializeOwned;
 
 use self::client::{ApiResponse, Client, Connection};
 use self::command::KeyCreateArgs;
+pub use self::share::ShareArgs;
 pub use self::snapshots::files::FilesArgs;
 
 /// A client that signs its requests to one server, and the chosen output format.

@@ -41,6 +41,10 @@ export function holdfastHistory(...words) {
   return line(["holdfast", "history", { endpoint: session.s3_url }, ...words]);
 }
 
+export function holdfastShare(...words) {
+  return line(["holdfast", "share", { endpoint: session.s3_url }, ...words]);
+}
+
 /** Gives a command a document on its standard input. */
 export function piped(input, command) {
   return `printf %s ${quote(input)} | ${command}`;

@@ -13,6 +13,7 @@ import { entries } from "./entries.js";
 import { chooseFiles, droppedFiles } from "./files.js";
 import { listAll, listObjects, listVersions } from "./listing.js";
 import { foreignNotice } from "./owner.js";
+import { shareFolder } from "./shares.js";
 import { upload } from "./uploads.js";
 
 /** The folder that a prefix lies in, with its final slash. */
@@ -77,6 +78,7 @@ export async function browsePage(params) {
       ),
       timeControl("browse", { bucket, prefix }),
       h("label.inline", toggle, "Show deleted"),
+      button("Share folder", () => shareFolder(bucket, folder), { look: "quiet", symbol: "link" }),
       button("Download as ZIP", reporting(() => downloadFolder(bucket, folder)), { look: "quiet", symbol: "download" }),
     ),
     deleted && deletedCard(bucket, folder, history),

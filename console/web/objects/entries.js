@@ -10,7 +10,7 @@ import { badge, button, errorNotice, table } from "../lib/ui.js";
 import { deleteEntries, deleteFolder, deleteObject, describeEntries, downloadFolder, undelete } from "./actions.js";
 import { MAX_ENTRIES, PAGE } from "./listing.js";
 import { transferEntries, undeleteEntries } from "./selection.js";
-import { share } from "./shares.js";
+import { share, shareFolder } from "./shares.js";
 
 /** A listing has no content types, so icons follow the extension. */
 const TYPES = {
@@ -174,6 +174,7 @@ function rowActions({ bucket: base, at }, { key, isFolder, isMarker, label }) {
   if (isMarker) return button("Undelete", reporting(() => undelete(bucket, key)), { label: `Undelete ${label}` });
   if (isFolder) {
     return [
+      !at && button("", () => shareFolder(bucket, key), { look: "quiet", symbol: "link", label: `Share ${label}` }),
       action("Download", "download", () => downloadFolder(bucket, key)),
       !at && action("Delete", "trash", () => deleteFolder(bucket, key)),
     ];

@@ -24,6 +24,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 
 use super::stored::Inherited;
+use crate::pipeline::ViaLink;
 
 /// A placeholder for a header that is not UTF-8 or has several values. It equals no valid value.
 pub(super) const UNREADABLE: &str = "\u{fffd}";
@@ -67,8 +68,8 @@ pub(crate) struct Facts {
     /// `None` until the request is parsed.
     pub(super) document: Option<Document>,
     /// Values that take precedence over the usual lookup of their condition keys. They come from an
-    /// administrator's question in `explain`, from the request that started a restore, or from a
-    /// form's signature.
+    /// administrator's question in `explain`, from the request that started a restore, from a
+    /// form's signature, or from a share link.
     pub(super) condition_overrides: ConditionValues,
 }
 
@@ -91,6 +92,13 @@ impl Facts {
         facts.is_secure = head.extensions.get() == Some(&Scheme::Https);
         facts.tls_version = head.extensions.get().copied();
         facts.unknown_client = head.extensions.get().copied();
+        if let Some(link) = head.extensions.get::<ViaLink>() {
+            // A policy that restricts presigned URLs must restrict these links too.
+            facts.condition_overrides = ConditionValues::default()
+                .with("s3:authType", "REST-QUERY-STRING")
+                .with("s3:signatureversion", "AWS4-HMAC-SHA256")
+                .with("s3:signatureAge", link.age_ms.to_string());
+        }
         facts
     }
 

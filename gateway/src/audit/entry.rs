@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use holdfast_identity::{Decision, Identity, Outcome};
 use holdfast_model::timestamp::Timestamp;
-use holdfast_net::server::{RequestId, Scheme};
+use holdfast_net::server::{RequestId, Scheme, without_share_token};
 use holdfast_s3::header;
 use holdfast_s3::op::GroupId;
 use http::header::{CONTENT_LENGTH, USER_AGENT};
@@ -143,7 +143,7 @@ impl Trail {
         self.update(|it| it.group = Some(id.0.simple().to_string()));
     }
 
-    /// Records the share link that validly signed the request.
+    /// Records the share link with which the request was made.
     pub fn share(&self, id: &str, owner: &Identity) {
         let (id, owner) = (id.to_owned(), principal_of(owner));
         self.update(|it| it.share = Some(Box::new(AuditShare { id, owner })));
@@ -387,7 +387,7 @@ impl AuditEntry<'_> {
             via_console: self.via_console,
             operation: details.operation.into_owned(),
             method: self.method.as_str().to_owned(),
-            path: format!("{:.MAX_PATH_CHARS$}", self.uri.path()),
+            path: format!("{:.MAX_PATH_CHARS$}", without_share_token(self.uri.path())),
             bucket: details.bucket,
             key: details.key,
             version_id: version_id.map(str::to_owned).or(details.version_id),

@@ -8,6 +8,7 @@ pub use holdfast_model::audit::{
     AuditDecision, AuditEvent, AuditPrincipal, AuditService, AuditShare,
 };
 use holdfast_model::timestamp::Timestamp;
+use holdfast_net::server::without_share_token;
 
 use super::printable_json;
 
@@ -73,8 +74,9 @@ pub(super) fn event_of_request(line: &[u8], request_id: &str) -> Option<AuditEve
 }
 
 /// Truncates `text` before the value of its first signature or token parameter, even if that was
-/// percent-encoded several times.
+/// percent-encoded several times. Also hides the token of a share link that was sent to a bucket's host.
 fn truncate_at_credential(text: &mut String) {
+    *text = without_share_token(text).into_owned();
     let lower = text.to_ascii_lowercase();
     let names = ["signature", "security-token"].into_iter();
     let ends = names.flat_map(|name| lower.match_indices(name).map(|(at, name)| at + name.len()));

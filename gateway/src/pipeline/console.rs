@@ -1,6 +1,6 @@
-//! Checks share links on the S3 listener, and points browsers to the web console.
+//! Checks the share links of single objects, and points browsers to the web console.
 //!
-//! A *share link* is a presigned URL that the console has issued, and that its owner can revoke.
+//! Such a link is a presigned URL that the console has issued, and that its owner can revoke.
 
 use std::net::SocketAddr;
 

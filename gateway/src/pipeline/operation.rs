@@ -42,7 +42,7 @@ use tracing::Span;
 use super::documents::{DocumentMemory, page_entries};
 use super::fair_queue::Work;
 use super::read_modes::ReadPlan;
-use super::{Arrival, InternalBody, Pipeline, metered, minio};
+use super::{Arrival, InternalBody, Pipeline, ViaLink, metered, minio};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
 use crate::credentials::unexpired_credential;
@@ -56,10 +56,10 @@ use crate::usage::RequestUsage;
 const GLOBAL_REGION: &str = "us-east-1";
 
 /// The caller of a request, and the context that was loaded for it.
-struct Sender {
-    principal: Principal,
-    payload: Payload,
-    context: Context,
+pub(super) struct Sender {
+    pub(super) principal: Principal,
+    pub(super) payload: Payload,
+    pub(super) context: Context,
 }
 
 impl Pipeline {
@@ -205,7 +205,7 @@ impl Pipeline {
 
     /// Loads the context and checks the signature, if there is one. A request with a wrong
     /// signature is counted in `usage` as anonymous.
-    async fn sender(
+    pub(super) async fn sender(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -213,6 +213,19 @@ impl Pipeline {
         usage: &mut RequestUsage,
     ) -> Result<Sender, S3Error> {
         let bucket = route.and_then(|route| route.target.bucket());
+        if let Some(link) = head.extensions.get::<ViaLink>() {
+            Span::current().record("access_key", link.access_key.as_str());
+            let context = self.load(Some(link.access_key.as_str()), bucket).await?;
+            // With this code, a read on a standby that lacks a new key is repeated on the leader.
+            let maker = context.caller.as_ref().map(|it| Arc::clone(&it.identity));
+            let maker = maker.ok_or(S3Error::new(ErrorCode::InvalidToken))?;
+            usage.assign(&self.usage, Some(&*maker), &context);
+            return Ok(Sender {
+                principal: Principal::Signed(maker),
+                payload: Payload::unsigned(&head.headers)?,
+                context,
+            });
+        }
         if !is_signed(head) {
             // Only a bucket's policy or ACLs can admit an anonymous client.
             let bucket = bucket.ok_or(AuthError::Anonymous)?;
@@ -275,7 +288,7 @@ impl Pipeline {
         Ok((self.sender(&head, addressing, route, usage).await?, body))
     }
 
-    fn request(
+    pub(super) fn request(
         &self,
         head: &Parts,
         id: &str,

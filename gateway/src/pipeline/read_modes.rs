@@ -292,7 +292,7 @@ const fn follows_default(kind: OperationKind) -> bool {
     )
 }
 
-fn no_body() -> InternalBody {
+pub(super) fn no_body() -> InternalBody {
     Empty::<Bytes>::new().map_err(no_error).boxed_unsync()
 }
 

@@ -19,6 +19,7 @@ pub mod reencode;
 pub mod regions;
 pub mod route;
 pub mod session;
+pub mod share;
 pub mod status;
 pub mod storage_class;
 pub mod timestamp;

@@ -5,6 +5,7 @@
 
 pub(crate) mod credentials;
 mod methods;
+pub mod shares;
 mod table;
 
 /// How long a sign-in lasts, unless its key expires first.
@@ -22,6 +23,8 @@ pub enum RecordKind {
     SignInLink,
     /// A share link that has not been revoked.
     Share,
+    /// A file that was begun through an upload link, which is its owner.
+    SharedFile,
     /// The deletion of a folder.
     Job,
 }
@@ -32,6 +35,7 @@ impl RecordKind {
             Self::Session => "session",
             Self::SignInLink => "sign-in-link",
             Self::Share => "share",
+            Self::SharedFile => "shared-file",
             Self::Job => "job",
         }
     }
@@ -44,10 +48,10 @@ pub struct ConsoleRecord {
     pub kind: RecordKind,
     /// Unique within its kind.
     pub id: String,
-    /// The access key that it belongs to.
+    /// The access key that it belongs to. See [`shares`] for the owners of links.
     pub owner: String,
     /// When it expires, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// The console's own data. For a share link, this is JSON with `created_ms`.
+    /// The console's own data. For a share link, this is the JSON of a `Share`.
     pub detail: String,
 }

@@ -1,10 +1,16 @@
 //! The records of the web console.
 
+use futures::future::join_all;
+use holdfast_metadata::identity::console::shares::SharedFile;
 use holdfast_metadata::identity::console::{ConsoleRecord, RecordKind};
+use holdfast_model::share::{Share, ShareKind, ShareLink};
 
 use crate::world::{HOUR_MS, START_MS, World};
 
-on_both!(records_expire_and_change_only_as_they_were_read);
+on_both!(
+    records_expire_and_change_only_as_they_were_read,
+    concurrent_files_stay_within_the_limit_of_an_upload_link,
+);
 
 fn share(id: &str, owner: &str, hours: u64) -> ConsoleRecord {
     ConsoleRecord {
@@ -70,4 +76,39 @@ async fn records_expire_and_change_only_as_they_were_read(world: World) {
         find(RecordKind::Share, "a").await,
         Some(share("a", "bob", 3))
     );
+}
+
+async fn concurrent_files_stay_within_the_limit_of_an_upload_link(world: World) {
+    let metadata = &world.metadata;
+    let link = ShareLink {
+        id: "link".to_owned(),
+        share: Share {
+            kind: ShareKind::Upload,
+            max_bytes: 35,
+            ..Share::default()
+        },
+        expires_ms: START_MS + HOUR_MS,
+        url: None,
+    };
+    assert!(metadata.add_share_link("ann", &link).await.unwrap());
+    let file = |key: &str, size: u64| SharedFile {
+        key: key.to_owned(),
+        upload_id: String::new(),
+        size,
+    };
+    let begun = ["a", "b", "c", "d", "e", "f"]
+        .map(|id| metadata.begin_shared_file("link", id, file(id, 10)));
+    let begun = join_all(begun).await.into_iter();
+    let begun: Vec<SharedFile> = begun.filter_map(|it| it.unwrap()).collect();
+    assert_eq!(begun.len(), 3);
+
+    let repeated = metadata.begin_shared_file("link", &begun[0].key, file("other", 1));
+    assert_eq!(repeated.await.unwrap().as_ref(), Some(&begun[0]));
+    let stored = metadata.share_link("link").await.unwrap().unwrap().share;
+    assert_eq!((stored.used_bytes, stored.files), (30, 3));
+
+    assert!(!metadata.revoke_share_link("bob", "link").await.unwrap());
+    assert!(metadata.revoke_share_link("ann", "link").await.unwrap());
+    let late = metadata.begin_shared_file("link", "g", file("g", 1));
+    assert_eq!(late.await.unwrap(), None);
 }

@@ -1,5 +1,6 @@
 //! Tracks one request and its response, and logs and reports the outcome at the end.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -17,6 +18,25 @@ use super::body::request::BodyState;
 use super::limits::counts::RequestSlot;
 use super::limits::reserve::Admission;
 use super::service::{Outcome, RequestId, Routine};
+
+/// Returns a path that may be logged. The hexadecimal token of a share link is hidden wherever it
+/// is, because a proxy or a client may have put something in front of it.
+pub fn without_share_token(path: &str) -> Cow<'_, str> {
+    const BEFORE_TOKEN: &str = "_share/";
+    /// Fewer digits than this reveal too little of a token, and are probably part of a key.
+    const MIN_DIGITS: usize = 16;
+    if !path.contains(BEFORE_TOKEN) {
+        return Cow::Borrowed(path);
+    }
+    let pieces = path.split(BEFORE_TOKEN).enumerate().map(|(index, piece)| {
+        let rest = piece.trim_start_matches(|it: char| it.is_ascii_hexdigit());
+        match index > 0 && piece.len() - rest.len() >= MIN_DIGITS {
+            true => format!("REDACTED{rest}"),
+            false => piece.to_owned(),
+        }
+    });
+    Cow::Owned(pieces.collect::<Vec<_>>().join(BEFORE_TOKEN))
+}
 
 /// A callback that gets the outcome, if there was a response, and the reason, if the request was
 /// refused or cut off.
@@ -71,6 +91,7 @@ impl Exchange {
     ) -> Self {
         activity.request_began(head.version);
         let id = RequestId::generate();
+        let path = without_share_token(head.uri.path());
         // A span's level has to be a constant.
         macro_rules! span_at {
             ($level:expr) => {
@@ -81,7 +102,7 @@ impl Exchange {
                     %id,
                     client = %client.ip(),
                     method = %head.method,
-                    path = head.uri.path(),
+                    path = &*path,
                     operation = field::Empty,
                     bucket = field::Empty,
                     access_key = field::Empty,

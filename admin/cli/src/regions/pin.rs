@@ -189,12 +189,20 @@ impl Target {
     }
 }
 
+/// Returns the first of these environment variables that has a value.
+fn variable(names: &[&str]) -> Option<String> {
+    names
+        .iter()
+        .find_map(|it| std::env::var(it).ok().filter(|value| !value.is_empty()))
+}
+
+pub(crate) fn endpoint_url(endpoint: Option<String>) -> String {
+    endpoint
+        .or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]))
+        .unwrap_or_else(|| "http://127.0.0.1:9000".to_owned())
+}
+
 pub(crate) fn connect(endpoint: Option<String>) -> anyhow::Result<Client> {
-    let variable = |names: &[&str]| {
-        names
-            .iter()
-            .find_map(|it| std::env::var(it).ok().filter(|value| !value.is_empty()))
-    };
     let (Some(access_key), Some(secret_key)) = (
         variable(&["AWS_ACCESS_KEY_ID"]),
         variable(&["AWS_SECRET_ACCESS_KEY"]),
@@ -209,10 +217,10 @@ pub(crate) fn connect(endpoint: Option<String>) -> anyhow::Result<Client> {
             .with_context(|| format!("can't read AWS_CA_BUNDLE, {file}"))
     };
     let ca_pem = variable(&["AWS_CA_BUNDLE"]).map(read).transpose()?;
-    let url = endpoint.or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+    let url = endpoint_url(endpoint);
     let region = variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]);
     let transport = HttpTransport::new(&Endpoint {
-        url: url.as_deref().unwrap_or("http://127.0.0.1:9000"),
+        url: &url,
         allowance: Allowance {
             private: true,
             loopback: true,

@@ -49,7 +49,7 @@ pub(crate) fn exact(seconds: u64) -> String {
 }
 
 /// Formats a time as `2026-12-26T09:15:00Z`, which commands accept in place of a snapshot's name.
-pub(super) fn time(ms: u64) -> String {
+pub(crate) fn time(ms: u64) -> String {
     Timestamp::from_ms(ms).iso8601().replace(".000Z", "Z")
 }
 

@@ -63,6 +63,6 @@ impl Metadata {
 }
 
 /// Whether `text` can be an id. Other text must not reach PostgreSQL, which refuses a NUL.
-fn is_id(text: &str) -> bool {
+pub(super) fn is_id(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_graphic())
 }
