@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from calls import ACCOUNT, client, deny, new_key_line, policy, role_arn
+from calls import ACCOUNT, client, deny, error_of, new_key_line, policy, role_arn
 from lab import BareServe, Database, fetch, wait
+from test_hidden_keys import create_webhook, replicates, subscribes
 from test_later_denies import outcome, replicate, restrict
 
 READ = {"Action": "s3:GetObject", "Resource": "*"}
@@ -365,15 +366,31 @@ def test_an_earlier_state_of_the_journal_gets_the_revocations_of_the_newest():
 def test_a_restore_returns_no_moved_bucket_to_its_old_owner(kind):
     with Lab(kind) as lab:
         lab.admin("iam account create old")
-        lab.admin("iam account create new")
+        created = json.loads(lab.admin("--json iam account create new"))
+        for bucket in ["ruled", "replicas"]:
+            lab.s3.create_bucket(Bucket=bucket)
+        create_webhook(lab, "ruled")
+        assert subscribes(lab.s3, "ruled", "a") and replicates(lab.s3, "ruled", "replicas")
         moves = {"to-first": "holdfast", "to-later": "later", "to-new": "new"}
         for bucket in moves:
             lab.admin(f"bucket create {bucket} --account old")
         lab.backup()
         lab.admin("iam account create later")
+        lab.s3.put_bucket_notification_configuration(Bucket="ruled", NotificationConfiguration={})
+        lab.s3.delete_bucket_replication(Bucket="ruled")
+        moves["ruled"] = "new"
         for bucket, account in moves.items():
             lab.admin(f"bucket move {bucket} --to {account} --yes")
         change = "keeps its later owner, or goes to the first account if the backup lacks that owner"
-        assert set(lab.restore()) == {f"bucket {it} {change}" for it in moves}
+        assert set(lab.restore()) == {f"bucket {it} {change}" for it in moves} | {
+            "bucket ruled stays without the event and replication rules of its former owner"}
         owners = {it["name"]: it["owner"] for it in json.loads(lab.admin("--json bucket list"))["buckets"]}
-        assert [owners[it] for it in moves] == ["holdfast", "holdfast", "new"]
+        assert [owners[it] for it in moves] == ["holdfast", "holdfast", "new", "new"]
+
+        s3 = client(lab, "s3", (created["access_key"], created["secret_key"]))
+        assert "QueueConfigurations" not in s3.get_bucket_notification_configuration(Bucket="ruled")
+        assert error_of(s3.get_bucket_replication, Bucket="ruled") == "ReplicationConfigurationNotFoundError"
+        s3.put_object(Bucket="ruled", Key="a", Body=b"x")
+        assert "ReplicationStatus" not in s3.head_object(Bucket="ruled", Key="a")
+        # Any rule that was left would refuse this move.
+        lab.admin("bucket move ruled --to old --yes")

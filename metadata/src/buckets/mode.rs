@@ -44,7 +44,7 @@ pub(crate) enum HistoryMode {
 }
 
 const FOREIGN_IDS: u64 = 32;
-const ROUTES: u64 = 64;
+pub(crate) const ROUTES: u64 = 64;
 const MOVING: u64 = 128;
 
 impl BucketMode {

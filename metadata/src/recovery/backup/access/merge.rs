@@ -23,6 +23,7 @@ use super::state::{
     SETTINGS, text,
 };
 use super::statements::{self, in_both, is_covered, is_deny, narrowed, normalized};
+use crate::buckets::mode::ROUTES;
 use crate::identity::AUDIT_LOG_SETTING;
 use crate::identity::access::bucket::{ACL, BLOCK, OWNERSHIP, POLICY, Settings, WEBSITE};
 use crate::identity::access::object_acl::common_acl;
@@ -381,6 +382,13 @@ impl Merge<'_> {
                 row.set("owner_id", later.text("owner_id"));
                 let change = "keeps its later owner, or goes to the first account if the backup lacks that owner";
                 self.report_change(&name, change);
+                // `Revocations` removes them together with the change of the owner.
+                let has_routes = bucket.number("history_flags").cast_unsigned() & ROUTES != 0;
+                if has_routes || bucket.number("notification") != 0 {
+                    let change =
+                        "stays without the event and replication rules of its former owner";
+                    self.report_change(&name, change);
+                }
             }
             let id = &id[0];
             let read = |state: &AccessState| {

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::objects::{AclAndTags, Changes};
 use super::state::{AccessState, BUCKETS, CHANGED_TABLES, GRANTS, Row, text};
+use crate::buckets::mode::ROUTES;
 use crate::events::NotificationRule;
 use crate::model::{Attributes, BucketId, VersionId};
 use crate::objects::lookup::row_check::{self, Columns};
@@ -67,6 +68,7 @@ impl Revocations {
                 let sql = "UPDATE buckets SET owner_id = (SELECT account_id FROM accounts WHERE account_id = $2) \
                            WHERE bucket_id = $1";
                 statements.push((sql.to_owned(), vec![id[0].clone(), bucket.cell("owner_id")]));
+                statements.extend(rule_removals().map(|sql| (sql, id.clone())));
             }
             if has_changed("encryption") {
                 let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";
@@ -108,6 +110,28 @@ impl Revocations {
         }
         Ok(())
     }
+}
+
+/// Returns the statements that end the event rules and the routes of the moved bucket `$1`. They
+/// were removed before the move, and would send the new owner's keys and objects to the old one.
+fn rule_removals() -> [String; 5] {
+    [
+        "UPDATE notifications SET until_transaction = 0, \
+         until_number = (SELECT COALESCE(MAX(change_number), 0) + 1 FROM changes) \
+         WHERE notification_number = (SELECT notification FROM buckets WHERE bucket_id = $1)"
+            .to_owned(),
+        "DELETE FROM notification_uses \
+         WHERE notification_number = (SELECT notification FROM buckets WHERE bucket_id = $1)"
+            .to_owned(),
+        "DELETE FROM bucket_settings WHERE bucket_id = $1 AND name = 'replication' \
+         AND EXISTS (SELECT 1 FROM link_routes WHERE bucket_id = $1)"
+            .to_owned(),
+        "UPDATE link_routes SET bucket_id = NULL, link = NULL WHERE bucket_id = $1".to_owned(),
+        format!(
+            "UPDATE buckets SET notification = 0, history_flags = NULLIF(history_flags & ~{ROUTES}, 0) \
+             WHERE bucket_id = $1"
+        ),
+    ]
 }
 
 /// Removes the notification rules that use a withdrawn grant. They were removed before the
