@@ -191,7 +191,7 @@ async fn replicas_have_one_order_however_they_arrive(world: World) {
     invariants::check(&world).await;
 }
 
-async fn add_route(world: &World) -> Route {
+pub(crate) async fn add_route(world: &World) -> Route {
     world.versioned_bucket("b").await;
     let plan = RoutePlan {
         author: None,
@@ -300,7 +300,7 @@ pub(crate) async fn start_mirror(world: &World) -> Route {
     world.metadata.routes(None).await.unwrap().remove(0)
 }
 
-async fn stop_import(world: &World) {
+pub(crate) async fn stop_import(world: &World) {
     let metadata = &world.metadata;
     let mut import = metadata.imports(None).await.unwrap().remove(0);
     import.job.phase = ImportPhase::Stopping;

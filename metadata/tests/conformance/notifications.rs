@@ -55,7 +55,7 @@ pub(crate) fn webhook(name: &str) -> Webhook {
     }
 }
 
-fn rules(id: &str, webhooks: &[&str]) -> Vec<NotificationRule> {
+pub(crate) fn rules(id: &str, webhooks: &[&str]) -> Vec<NotificationRule> {
     let rule = |webhook: &&str| NotificationRule {
         id: id.to_owned(),
         webhook: (*webhook).to_owned(),

@@ -42,7 +42,7 @@ fn name(text: &str) -> SnapshotName {
     SnapshotName::parse(text).unwrap()
 }
 
-fn point(text: &str) -> Point {
+pub(crate) fn point(text: &str) -> Point {
     Point::Snapshot(name(text))
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn take(metadata: &Metadata, bucket: &str, text: &str) {
 }
 
 /// Runs the workers until they are idle.
-async fn settle(world: &World) {
+pub(crate) async fn settle(world: &World) {
     world.metadata.take_due_cuts().await.unwrap();
     while world.metadata.maintain_history(ANY_KEY).await.unwrap() > 0 {}
     while world.metadata.expire_uploads(100).await.unwrap() > 0 {}
@@ -116,7 +116,7 @@ fn conflict<T: std::fmt::Debug>(result: Result<T, MetadataError>) -> MetadataErr
 
 const ANY_KEY: holdfast_metadata::snapshots::RestoreCheck = |_, _, _, _, _| Ok(());
 
-fn restore_of(bucket: &str, point: Point) -> RestoreRequest {
+pub(crate) fn restore_of(bucket: &str, point: Point) -> RestoreRequest {
     RestoreRequest {
         bucket: bucket.to_owned(),
         point: Some(point),
