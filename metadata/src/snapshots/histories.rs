@@ -244,7 +244,7 @@ impl Apply for SetHistory {
             row.window_cut = Some(row.last_cut);
         }
         feed::follow_settings(tx, &row).await?;
-        // Without a size limit, the quotas decide whether the history is full, and the review sets
+        // Without a size limit, the quotas decide whether the history is full, and the worker sets
         // that flag. A team must not be able to clear the flag by setting its window again.
         if had_size_limit || row.settings.max_bytes.is_some() {
             bucket.set_mode(tx, |it| it.history = row.mode()).await?;

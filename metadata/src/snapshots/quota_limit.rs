@@ -33,19 +33,11 @@ macro_rules! has_no_size_limit {
 }
 pub(super) use has_no_size_limit;
 
-/// Whether the row `histories` of the row `buckets` is full because of a quota. NULL also means no.
-/// The accounts' totals are summed at most once per statement, and only for an owner with a quota.
-macro_rules! exceeds_quota {
+/// Whether a quota can make the row `histories` full.
+macro_rules! is_subject_to_quota {
     () => {
         concat!(
-            "(histories.kept_bytes > buckets.quota_bytes OR ((SELECT accounts.quota_bytes FROM accounts \
-             WHERE accounts.account_id = COALESCE(buckets.owner_id, '100000000001')) IS NOT NULL \
-             AND COALESCE(buckets.owner_id, '100000000001') IN (SELECT accounts.account_id FROM histories AS counted \
-             JOIN buckets AS owned ON owned.bucket_id = counted.bucket_id \
-             JOIN accounts ON accounts.account_id = COALESCE(owned.owner_id, '100000000001') WHERE ",
-            $crate::snapshots::quota_limit::has_no_size_limit!("counted"),
-            " GROUP BY accounts.account_id, accounts.quota_bytes HAVING SUM(counted.kept_bytes) > accounts.quota_bytes))) \
-             AND (histories.window_cut IS NOT NULL \
+            "(histories.window_cut IS NOT NULL \
              OR (SELECT 1 FROM snapshots WHERE snapshots.bucket_id = histories.bucket_id AND NOT (",
             $crate::snapshots::safe_points::recover::is_loss_snapshot!(),
             ") LIMIT 1) IS NOT NULL \
@@ -55,18 +47,41 @@ macro_rules! exceeds_quota {
         )
     };
 }
+pub(super) use is_subject_to_quota;
+
+/// Whether the row `histories` of the row `buckets` is full because of a quota. The accounts'
+/// totals are summed at most once per statement, and only if an account has a quota. The first
+/// condition is never NULL, so that the lookups of the second run only for an exceeded quota.
+macro_rules! exceeds_quota {
+    () => {
+        concat!(
+            "CASE WHEN COALESCE(histories.kept_bytes > buckets.quota_bytes, FALSE) \
+             OR EXISTS (SELECT 1 FROM accounts WHERE accounts.quota_bytes IS NOT NULL) \
+             AND COALESCE(buckets.owner_id, '100000000001') IN (SELECT accounts.account_id FROM histories AS counted \
+             JOIN buckets AS owned ON owned.bucket_id = counted.bucket_id \
+             JOIN accounts ON accounts.account_id = COALESCE(owned.owner_id, '100000000001') \
+             WHERE counted.kept_bytes > 0 AND accounts.quota_bytes IS NOT NULL AND ",
+            $crate::snapshots::quota_limit::has_no_size_limit!("counted"),
+            " GROUP BY accounts.account_id, accounts.quota_bytes HAVING SUM(counted.kept_bytes) > accounts.quota_bytes) THEN ",
+            $crate::snapshots::quota_limit::is_subject_to_quota!(),
+            " ELSE FALSE END"
+        )
+    };
+}
 pub(super) use exceeds_quota;
 
 /// Selects the histories without a size limit whose bucket's flag differs from [`required_mode`].
-/// The two lowest bits of `history_flags` are the [`HistoryMode`].
+/// The two lowest bits of `history_flags` are the [`HistoryMode`]. The worker runs this each
+/// second, so the first condition skips the buckets that no quota concerns.
 macro_rules! from_outdated_histories {
     () => {
         concat!(
-            "FROM histories JOIN buckets ON buckets.bucket_id = histories.bucket_id WHERE ",
+            "FROM histories JOIN buckets ON buckets.bucket_id = histories.bucket_id \
+             WHERE (buckets.quota_bytes IS NOT NULL OR buckets.history_flags % 4 = 3 \
+             OR EXISTS (SELECT 1 FROM accounts WHERE accounts.quota_bytes IS NOT NULL)) AND ",
             $crate::snapshots::quota_limit::has_no_size_limit!("histories"),
-            " AND (COALESCE(buckets.history_flags, 0) % 4 = 3) <> COALESCE(",
-            $crate::snapshots::quota_limit::exceeds_quota!(),
-            ", FALSE)"
+            " AND (COALESCE(buckets.history_flags, 0) % 4 = 3) <> ",
+            $crate::snapshots::quota_limit::exceeds_quota!()
         )
     };
 }

@@ -34,17 +34,20 @@ pub(crate) enum Work {
     Restore,
     Fork,
     Copy,
+    /// A quota has made the history full, or no longer does.
+    UpdateFlags,
 }
 
 /// Returns up to 20 buckets for each kind of pending work.
 pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
-    const KINDS: [Work; 6] = [
+    const KINDS: [Work; 7] = [
         Work::Review,
         Work::Prune,
         Work::CheckKeptVersions,
         Work::Restore,
         Work::Fork,
         Work::Copy,
+        Work::UpdateFlags,
     ];
     // Pruning and the checks of kept versions find their buckets by a skip scan of an index, so
     // idle buckets cost nothing. They take buckets in random order, so that busy buckets can't
@@ -60,7 +63,7 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         SELECT CAST(kind AS BIGINT), bucket_id FROM (\
         SELECT * FROM (SELECT 0 AS kind, bucket_id FROM histories WHERE review_due_ms <= $1 OR review_due_ms > $1 + $2 \
         ORDER BY review_due_ms, RANDOM() LIMIT 20) AS reviews \
-        UNION ALL SELECT * FROM (SELECT 0, histories.bucket_id ",
+        UNION ALL SELECT * FROM (SELECT 6, histories.bucket_id ",
         from_outdated_histories!(),
         " ORDER BY RANDOM() LIMIT 20) AS outdated \
         UNION ALL SELECT * FROM (SELECT 1, bucket_id FROM pruned WHERE bucket_id IS NOT NULL ORDER BY RANDOM() LIMIT 20) AS prunings \
@@ -102,9 +105,12 @@ pub(super) async fn review_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
         cuts::drop_unneeded(tx, &history, MAX_REMOVED_PER_REVIEW).await? == MAX_REMOVED_PER_REVIEW;
     has_more |= feed::expire(tx, &history).await?;
     let mode = of_id(tx, bucket).await?.map(|it| it.mode);
-    let is_full = required_mode(tx, &history).await? == HistoryMode::Full;
-    let is_outdated =
-        mode.is_some_and(|it| it.is_history_full() != is_full) || is_unused(tx, &history).await?;
+    // `pending` checks the quotas for all buckets at once. Checking them here would sum all
+    // histories for each bucket.
+    let has_size_limit = history.settings.max_bytes.is_some();
+    let is_outdated = mode
+        .is_some_and(|it| has_size_limit && it.is_history_full() != history.is_full())
+        || is_unused(tx, &history).await?;
     let needs_periodic_review = history.settings != HistorySettings::default();
     history.review_due_ms = match has_more {
         true => Some(0),

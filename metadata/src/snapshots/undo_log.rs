@@ -136,3 +136,21 @@ pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
         values![uid],
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_model::history::log::Action;
+
+    use crate::engine::apply::json;
+    use crate::snapshots::log::RecordedChange;
+
+    #[test]
+    fn had_object_matches_the_stored_actions() {
+        for action in [Action::Written, Action::MarkerDeleted] {
+            let member = format!("\"action\":{}", json(&action).unwrap());
+            let stored = json(&RecordedChange::new(0, action, None, None, None)).unwrap();
+            assert!(stored.contains(&member), "{stored}");
+            assert!(had_object!().contains(&member), "{member}");
+        }
+    }
+}

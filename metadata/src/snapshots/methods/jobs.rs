@@ -198,6 +198,7 @@ impl Metadata {
                     run_command!(self, update_flags(bucket))?;
                 }
             }
+            Work::UpdateFlags => run_command!(self, update_flags(bucket))?,
             Work::Prune => {
                 let cuts = run_query!(self.reader(Lookup), prune::dropped(bucket))?;
                 // A writer that has read one of these cuts may still add a row for it.

@@ -1,10 +1,15 @@
 //! Byte quotas as the default size limit of history.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use holdfast_macros::boxed;
+use holdfast_metadata::StatementHook;
 use holdfast_metadata::identity::AUDIT_LOG_SETTING;
 use holdfast_metadata::model::Quota;
 use holdfast_metadata::snapshots::{BaseDenies, HistoryError, HistorySettings};
 
-use super::{name, point, refusal, restore, restore_of, settle, shown, take};
+use super::{name, pass, point, refusal, restore, restore_of, settle, shown, take};
 use crate::world::World;
 
 crate::on_both! {
@@ -12,6 +17,7 @@ crate::on_both! {
     a_changed_quota_or_size_limit_applies_to_existing_history,
     an_accounts_quota_limits_the_history_of_all_its_buckets,
     history_that_only_a_fork_keeps_is_limited,
+    a_review_does_not_sum_the_histories_of_an_account,
 }
 
 fn bytes(limit: u64) -> Quota {
@@ -150,4 +156,33 @@ async fn history_that_only_a_fork_keeps_is_limited(world: World) {
     metadata.set_quota("b", bytes(50)).await.unwrap();
     settle(&world).await;
     assert_refuses(&world, "b").await;
+}
+
+/// Counts the statements that sum the accounts' histories to decide on one bucket.
+#[derive(Default)]
+struct CountSums(AtomicUsize);
+
+#[boxed]
+impl StatementHook for CountSums {
+    async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
+        if sql.starts_with("SELECT 1 FROM histories") && sql.contains("SUM(counted.kept_bytes)") {
+            self.0.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}
+
+async fn a_review_does_not_sum_the_histories_of_an_account(world: World) {
+    let sums = Arc::new(CountSums::default());
+    let world = world.reopened(sums.clone()).await;
+    let (owner, metadata) = (world.bucket("b").await.owner, &world.metadata);
+    metadata.set_account_quota(owner, bytes(100)).await.unwrap();
+    set_history(&world, "b", window(60)).await;
+    grow_history(&world, "b", "v1", 100).await;
+    pass(&world, 20_000).await;
+    assert_eq!(sums.0.load(Ordering::SeqCst), 0);
+
+    grow_history(&world, "b", "v2", 1).await;
+    assert_refuses(&world, "b").await;
+    assert_ne!(sums.0.load(Ordering::SeqCst), 0);
 }
