@@ -276,10 +276,10 @@ pub(super) async fn drop_unneeded(
         " ORDER BY cut LIMIT $4"
     );
     // Each dropped cut schedules a check of the undo log (the saved old states of keys) up to the
-    // next cut. If history has a size limit, that check extends past cuts that only safe points
-    // need. It then also finds the versions that only a safe point needs from now on, which must
-    // stop counting towards the limit.
-    let has_limit = u64::from(history.settings.max_bytes.is_some());
+    // next cut. If any versions count towards the size limit or a quota, that check extends past
+    // cuts that only safe points need. It then also finds the versions that only a safe point needs
+    // from now on, which must stop counting.
+    let has_counted = u64::from(history.kept.versions > 0);
     let rows = tx
         .fetch(
             sql,
@@ -288,7 +288,7 @@ pub(super) async fn drop_unneeded(
                 end,
                 history.window_cut.unwrap_or(end),
                 limit,
-                has_limit
+                has_counted
             ],
         )
         .await?;

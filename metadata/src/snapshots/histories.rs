@@ -238,7 +238,8 @@ impl Apply for SetHistory {
         row.schedule_due_ms = (!row.settings.schedules.is_empty()).then_some(0);
         let mut window_start_cut = None;
         if row.settings.window_seconds.is_none() {
-            row.window_cut = None;
+            let old_start = row.window_cut.take();
+            safe_points::recount_outside_window(tx, &row, old_start).await?;
         } else if row.window_cut.is_none() {
             window_start_cut = Some(cuts::insert(tx, &mut row).await?);
             row.window_cut = Some(row.last_cut);

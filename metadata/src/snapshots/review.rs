@@ -11,7 +11,7 @@ use holdfast_metadata_macros::command;
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
 use super::quota_limit::{from_outdated_histories, required_mode};
-use super::{HistorySettings, Schedule, feed, named};
+use super::{HistorySettings, Schedule, feed, named, safe_points};
 use crate::buckets;
 use crate::buckets::mode::HistoryMode;
 use crate::buckets::queries::of_id;
@@ -95,9 +95,9 @@ pub(super) async fn review_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
     }
     if let Some(seconds) = history.settings.window_seconds {
         let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
-        history.window_cut = history
-            .window_cut
-            .max(cuts::newest_by(tx, bucket, horizon_ms).await?);
+        let old_start = history.window_cut;
+        history.window_cut = old_start.max(cuts::newest_by(tx, bucket, horizon_ms).await?);
+        safe_points::recount_outside_window(tx, &history, old_start).await?;
         // `drop_unneeded` reads the window's start from the table.
         history.save(tx).await?;
     }

@@ -201,6 +201,30 @@ pub(super) async fn recount(tx: &mut Tx<'_>, cut: Cut) -> Result<()> {
     tx.execute(sql, values).await.map(drop)
 }
 
+/// Like [`recount`], for the cuts that have left the window, which began at `old_start`. A safe
+/// point among them is not dropped, so no pruning would recount its versions.
+pub(super) async fn recount_outside_window(
+    tx: &mut Tx<'_>,
+    history: &HistoryRow,
+    old_start: Option<u64>,
+) -> Result<()> {
+    let until = history.window_cut.unwrap_or(history.last_cut + 1);
+    let Some(first) = old_start.filter(|it| *it < until && history.kept.versions > 0) else {
+        return Ok(());
+    };
+    let sql = concat!(
+        "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) \
+         SELECT $1, $2, $3, $2, $4 FROM histories WHERE bucket_id = $1 \
+         AND (EXISTS (SELECT 1 FROM safe_points WHERE bucket_id = $1) \
+         OR EXISTS (SELECT 1 FROM snapshots WHERE bucket_id = $1 AND ",
+        recover::is_loss_snapshot!(),
+        ")) ON CONFLICT (bucket_id, cut) DO UPDATE SET after_cut = $2, after_key = $4, \
+         until_cut = CASE WHEN $3 > dropped_cuts.until_cut THEN $3 ELSE dropped_cuts.until_cut END"
+    );
+    let values = values![history.bucket.0, first, until, &b""[..]];
+    tx.execute(sql, values).await.map(drop)
+}
+
 /// Makes a snapshot of a bucket's current point in a region.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ mod losses;
 use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::model::{Bucket, Detail, Versioning};
+use holdfast_metadata::model::{Bucket, Detail, Quota, Versioning};
 use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_metadata::snapshots::{
     Arrival, HistorySettings, LaterProtection, Point, Recovered, Recovery, RegionAvailability,
@@ -70,6 +70,15 @@ impl Lab {
 
     async fn point(&self) -> SafePoint {
         self.world.metadata.safe_points().await.unwrap().remove(0)
+    }
+
+    /// Runs the workers. Returns the bytes of the user's history, whether it is full, and the bytes
+    /// that only the point keeps.
+    async fn totals(&self) -> (u64, bool, u64) {
+        self.advance().await;
+        let history = self.world.metadata.history(&self.bucket).await.unwrap();
+        let point = self.point().await;
+        (history.kept.bytes, history.is_full, point.kept.bytes)
     }
 
     async fn objects(&self) -> String {
@@ -217,16 +226,7 @@ fn what_a_point_holds_counts_towards_no_limit_until_it_is_named() {
         lab.advance().await;
         world.put("b", "uncopied", 10, "2").await;
         world.delete("b", "old").await;
-        let totals = async || {
-            lab.advance().await;
-            let history = metadata.history(&lab.bucket).await.unwrap();
-            (
-                history.kept.bytes,
-                history.is_full,
-                lab.point().await.kept.bytes,
-            )
-        };
-        assert_eq!(totals().await, (10, true, 0));
+        assert_eq!(lab.totals().await, (10, true, 0));
         let freed = metadata
             .freed_by_deleting(&lab.bucket, vec![name("before")])
             .await;
@@ -235,21 +235,77 @@ fn what_a_point_holds_counts_towards_no_limit_until_it_is_named() {
             .delete_snapshots("b", vec![name("before")])
             .await
             .unwrap();
-        assert_eq!(totals().await, (0, false, 10));
+        assert_eq!(lab.totals().await, (0, false, 10));
         metadata
             .name_safe_point("b", west(), name("kept"))
             .await
             .unwrap();
-        assert_eq!(totals().await, (10, true, 0));
+        assert_eq!(lab.totals().await, (10, true, 0));
         metadata
             .delete_snapshots("b", vec![name("kept")])
             .await
             .unwrap();
-        assert_eq!(totals().await, (0, false, 10));
+        assert_eq!(lab.totals().await, (0, false, 10));
         metadata.set_safe_points("b", false).await.unwrap();
         lab.advance().await;
         assert_eq!(metadata.safe_points().await.unwrap(), []);
         assert_eq!(metadata.history(&lab.bucket).await.unwrap().kept.bytes, 0);
+    });
+}
+
+/// Deletes an object that a safe point has, under a quota that is smaller than the object. The
+/// point can't advance afterwards.
+async fn exceed_quota_behind_a_stuck_point(lab: &Lab) {
+    lab.advance().await;
+    pass(&lab.world, 30_000).await;
+    lab.world.put("b", "uncopied", 10, "2").await;
+    lab.world.delete("b", "old").await;
+    let quota = Quota {
+        bytes: Some(9),
+        objects: None,
+    };
+    lab.world.metadata.set_quota("b", quota).await.unwrap();
+    assert_eq!(lab.totals().await, (10, true, 0));
+}
+
+#[test]
+fn a_quota_stops_counting_what_a_point_holds_when_it_leaves_the_window() {
+    for later_window_seconds in [Some(60), None] {
+        on_postgres(|world| async move {
+            let lab = Lab::new(world).await;
+            let set_window = async |window_seconds| {
+                let settings = HistorySettings {
+                    window_seconds,
+                    ..HistorySettings::default()
+                };
+                let set = lab.world.metadata.set_history("b", settings, None);
+                set.await.unwrap();
+            };
+            set_window(Some(60)).await;
+            lab.put_copied("old", "1").await;
+            exceed_quota_behind_a_stuck_point(&lab).await;
+            set_window(later_window_seconds).await;
+            // The window's start first rests on the point's cut, and then passes it.
+            for _ in 0..3 {
+                pass(&lab.world, 30_000).await;
+            }
+            assert_eq!(lab.totals().await, (0, false, 10));
+            assert_eq!(lab.objects().await, "old=1");
+        });
+    }
+}
+
+#[test]
+fn a_quota_stops_counting_what_a_point_holds_when_an_older_snapshot_is_deleted() {
+    on_postgres(|world| async move {
+        let lab = Lab::new(world).await;
+        let metadata = &lab.world.metadata;
+        lab.put_copied("old", "1").await;
+        take(metadata, "b", "before").await;
+        exceed_quota_behind_a_stuck_point(&lab).await;
+        let deleted = metadata.delete_snapshots("b", vec![name("before")]);
+        deleted.await.unwrap();
+        assert_eq!(lab.totals().await, (0, false, 10));
     });
 }
 
