@@ -221,3 +221,23 @@ def test_a_quota_is_reported_before_it_is_full():
         advice.run_advised("iam account quota {} --{} LIMIT", LIMIT=10)
         advice.await_end()
         store.s3.put_object(Bucket="films", Key="b", Body=bytes(101))
+
+        # The byte quota also limits history.
+        def add_to_history(key):
+            store.admin(f"snapshot create films with-{key}")
+            store.s3.delete_object(Bucket="films", Key=key)
+
+        add_to_history("a")
+        store.admin("bucket quota films --bytes 1000")
+        Advice(store, "quota-low", "history of bucket films uses 90 %")
+        assert 'holdfast_quota_used{of="bucket",name="films",unit="history"} 900\n' in fetch(f"{store.admin_url}/metrics")[2].decode()
+        store.s3.put_object(Bucket="films", Key="c", Body=b"c")
+        add_to_history("b")
+        full = Advice(store, "history-full", "the byte quota")
+        with pytest.raises(ClientError, match="QuotaExceeded"):
+            store.s3.put_object(Bucket="films", Key="d", Body=b"d")
+        advice = Advice(store, "quota-low", "history of bucket films")
+        advice.run_advised("history set {} --max-size SIZE", SIZE="1MiB")
+        advice.await_end()
+        full.await_end()
+        store.s3.put_object(Bucket="films", Key="d", Body=b"d")

@@ -16,7 +16,31 @@ const MAX_FINDINGS: usize = 10;
 pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
     let levels = facts.background.iter().flat_map(|it| &it.quotas);
     let nearly_full = levels.filter(|it| it.percent() >= NEARLY_FULL_PERCENT);
-    nearly_full.take(MAX_FINDINGS).map(finding)
+    nearly_full.take(MAX_FINDINGS).map(|it| match it.unit {
+        "history" => history_finding(it),
+        _ => finding(it),
+    })
+}
+
+fn history_finding(level: &QuotaLevel) -> Finding {
+    let (owner_kind, name, percent) = (&level.of, &level.name, level.percent());
+    let (used, limit) = (bytes(level.used), bytes(level.limit));
+    let bucket = match owner_kind.as_str() {
+        "bucket" => name.as_str(),
+        _ => "BUCKET",
+    };
+    Finding::new(
+        Warning,
+        Code::QuotaLow,
+        format!(
+            "the history of {owner_kind} {name} uses {percent} % of its quota: {used} of {limit}"
+        ),
+        "While history exceeds the quota, uploads are refused with QuotaExceeded.",
+        format!(
+            "Have its users delete snapshots or shorten the window, or give the history a size limit of its own: \
+             `holdfast admin history set {bucket} --max-size SIZE`."
+        ),
+    )
 }
 
 fn finding(level: &QuotaLevel) -> Finding {

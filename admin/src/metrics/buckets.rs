@@ -42,7 +42,7 @@ pub(super) fn export_quotas(levels: &[QuotaLevel], page: &mut Page) {
     let rows: [Row<&QuotaLevel>; 2] = [
         gauge(
             "holdfast_quota_limit",
-            "A limit of a quota, by `of` (`account`, `bucket`), `name` and `unit` (`bytes`, `objects`); the 1,000 fullest above 0.",
+            "A limit of a quota, by `of` (`account`, `bucket`), `name` and `unit` (`bytes`, `objects`, or `history` in bytes); the 1,000 fullest above 0.",
             |level| level.limit,
         ),
         gauge(

@@ -29,7 +29,7 @@ mod model;
 pub(crate) mod named;
 mod paths;
 pub(crate) mod prune;
-mod quota_limit;
+pub(crate) mod quota_limit;
 pub(crate) mod restore;
 pub(crate) mod review;
 pub(crate) mod safe_points;

@@ -87,6 +87,23 @@ macro_rules! from_outdated_histories {
 }
 pub(super) use from_outdated_histories;
 
+/// Selects each byte quota that limits some history: `account` or `bucket`, its name, the quota and
+/// the bytes of history that count against it.
+pub(crate) const HISTORY_LEVELS: &str = concat!(
+    "SELECT 'account', accounts.name, accounts.quota_bytes, CAST(SUM(kept_bytes) AS BIGINT) FROM histories \
+     JOIN buckets ON buckets.bucket_id = histories.bucket_id \
+     JOIN accounts ON accounts.account_id = COALESCE(buckets.owner_id, '100000000001') \
+     WHERE kept_bytes > 0 AND accounts.quota_bytes > 0 AND ",
+    has_no_size_limit!("histories"),
+    " GROUP BY accounts.name, accounts.quota_bytes \
+     UNION ALL SELECT 'bucket', buckets.name, buckets.quota_bytes, kept_bytes FROM histories \
+     JOIN buckets ON buckets.bucket_id = histories.bucket_id WHERE kept_bytes > 0 AND buckets.quota_bytes > 0 AND ",
+    has_no_size_limit!("histories"),
+    " AND ",
+    is_subject_to_quota!(),
+    " ORDER BY 1, 2"
+);
+
 /// Returns the mode that follows from the history's own size limit, or else from the quotas.
 pub(super) async fn required_mode(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<HistoryMode> {
     let sql = concat!(

@@ -4,6 +4,7 @@ use holdfast_metadata_macros::query;
 
 use crate::buckets::quota::account::account_total;
 use crate::error::Result;
+use crate::snapshots::quota_limit::HISTORY_LEVELS;
 use crate::sql::{Tx, values};
 
 /// One limit of a quota, and how much of it is used.
@@ -13,7 +14,7 @@ pub struct QuotaLevel {
     pub of: String,
     /// The name of the bucket or the account.
     pub name: String,
-    /// `bytes` or `objects`.
+    /// `bytes`, `objects`, or `history` for the bytes of history that the byte quota limits.
     pub unit: &'static str,
     /// The bytes or objects that count against the limit.
     pub used: u64,
@@ -58,6 +59,15 @@ pub async fn quota_levels(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<QuotaLeve
                 });
             }
         }
+    }
+    for row in tx.fetch(HISTORY_LEVELS, values![]).await? {
+        levels.push(QuotaLevel {
+            of: row.text(0)?,
+            name: row.text(1)?,
+            unit: "history",
+            used: row.number(3)?,
+            limit: row.number(2)?,
+        });
     }
     levels.sort_by_key(|it| std::cmp::Reverse(it.percent()));
     levels.truncate(limit);

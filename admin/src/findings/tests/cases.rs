@@ -262,6 +262,11 @@ fn one_machine() {
             it.work().quotas = vec![level("account", "ml", "objects", 100), level("bucket", "films", "bytes", 90), level("bucket", "notes", "bytes", 89)];
         }, &["warning quota-low", "warning quota-low"],
          &["iam account quota ml --objects", "films uses 90 % of its quota: 90 B of 100 B", "!notes"]),
+        ("history under a quota", |it| {
+            let level = |of: &str, name: &str| QuotaLevel { of: of.to_owned(), name: name.to_owned(), unit: "history", used: 90, limit: 100 };
+            it.work().quotas = vec![level("account", "ml"), level("bucket", "films")];
+        }, &["warning quota-low", "warning quota-low"],
+         &["history of account ml uses 90 % of its quota: 90 B of 100 B", "history set BUCKET --max-size", "history set films --max-size"]),
         ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
          &["warning history-late"], &["2 min late for bucket films", "!notes"]),
         ("two crashes", |it| it.direct_reports = crashed(2), &[], &[]),

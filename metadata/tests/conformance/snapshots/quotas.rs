@@ -65,11 +65,19 @@ async fn assert_accepts(world: &World, bucket: &str) {
     world.delete(bucket, "probe").await;
 }
 
+/// Lists the quotas that limit history, as `OF NAME USED/LIMIT`.
+async fn history_levels(world: &World) -> Vec<String> {
+    let levels = world.metadata.quota_levels(100).await.unwrap();
+    let of_history = levels.iter().filter(|it| it.unit == "history");
+    Vec::from_iter(of_history.map(|it| format!("{} {} {}/{}", it.of, it.name, it.used, it.limit)))
+}
+
 async fn history_may_be_as_large_as_the_buckets_quota(world: World) {
     let (bucket, metadata) = (world.bucket("b").await, &world.metadata);
     metadata.set_quota("b", bytes(100)).await.unwrap();
     grow_history(&world, "b", "v1", 100).await;
     assert_accepts(&world, "b").await;
+    assert_eq!(history_levels(&world).await, ["bucket b 100/100"]);
     grow_history(&world, "b", "v2", 1).await;
     assert_refuses(&world, "b").await;
     let history = metadata.history(&bucket).await.unwrap();
@@ -109,6 +117,7 @@ async fn a_changed_quota_or_size_limit_applies_to_existing_history(world: World)
     set_history(&world, "b", size_limit(1000)).await;
     settle(&world).await;
     assert_accepts(&world, "b").await;
+    assert!(history_levels(&world).await.is_empty());
     set_history(&world, "b", HistorySettings::default()).await;
     settle(&world).await;
     assert_refuses(&world, "b").await;
@@ -137,10 +146,12 @@ async fn an_accounts_quota_limits_the_history_of_all_its_buckets(world: World) {
     for bucket in ["feed", "audit"] {
         assert_accepts(&world, bucket).await;
     }
+    assert_eq!(history_levels(&world).await, ["account holdfast 120/100"]);
 
     // A history with its own size limit leaves the account's total.
     set_history(&world, "a", size_limit(1000)).await;
     settle(&world).await;
+    assert_eq!(history_levels(&world).await, ["account holdfast 60/100"]);
     for bucket in ["a", "b", "window"] {
         assert_accepts(&world, bucket).await;
     }
