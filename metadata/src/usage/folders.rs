@@ -156,7 +156,10 @@ impl Metadata {
             after_version: None,
             limit: PAGE_ENTRIES,
         };
-        let page = self.list_objects(&query).await?;
+        let page = match bucket.mode.is_fork() {
+            true => self.list_at(bucket, None, &query).await?,
+            false => self.list_objects(&query).await?,
+        };
         let (mut sizes, mut last_key) = (BTreeMap::<String, (u64, u64)>::new(), None);
         for entry in &page.entries {
             let (key, size) = match entry {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_identity::AccountId;
 use holdfast_metadata::model::{Bucket, Quota};
 use holdfast_metadata::recovery::backup::{Restore, RestoreTarget, Revocations, restore};
+use holdfast_metadata::snapshots::BaseDenies;
 use holdfast_metadata::usage::{Audience, Consumer, FolderRead, UsageBatch};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_model::usage::{
@@ -14,12 +15,14 @@ use uuid::Uuid;
 
 use super::hooks::{Loss, LostCommit};
 use super::journal::image;
+use super::snapshots::{point, take};
 use super::world::{START_MS, World, on_postgres_unjournalled, on_sqlite, policy, region};
 
 super::on_both! {
     a_batch_is_added_once_and_a_member_sees_only_its_account,
     space_is_the_peak_of_each_day_and_expires,
     no_folder_looks_colder_than_it_is,
+    a_fork_has_the_folders_that_it_inherits,
 }
 
 const TEAM: AccountId = AccountId::new(7).unwrap();
@@ -185,6 +188,31 @@ async fn space_is_the_peak_of_each_day_and_expires(world: World) {
     assert_eq!(metadata.expire_usage(9).await.unwrap(), 0);
     world.clock.advance_ms(DAY_MS);
     assert_eq!(metadata.expire_usage(9).await.unwrap(), 3);
+}
+
+async fn a_fork_has_the_folders_that_it_inherits(world: World) {
+    let metadata = &world.metadata;
+    world.bucket("base").await;
+    for key in ["both/1", "inherited/1"] {
+        world.put("base", key, 10, "e").await;
+    }
+    take(metadata, "base", "v1").await;
+    let forked = metadata.create_fork("fork", "base", point("v1"), BaseDenies::Keep);
+    forked.await.unwrap();
+    world.put("base", "later/1", 10, "e").await;
+    world.put("fork", "both/2", 5, "e").await;
+    let fork = metadata.bucket("fork").await.unwrap();
+    for with_sizes in [false, true] {
+        let page = metadata.folder_usage(&fork, None, with_sizes).await;
+        let folders = page.unwrap().folders;
+        assert_eq!(
+            Vec::from_iter(folders.iter().map(|it| (&*it.folder, it.bytes))),
+            [
+                ("both/", with_sizes.then_some(15)),
+                ("inherited/", with_sizes.then_some(10))
+            ]
+        );
+    }
 }
 
 async fn no_folder_looks_colder_than_it_is(world: World) {
