@@ -15,6 +15,7 @@ crate::on_both! {
     a_restore_brings_back_the_version_that_the_marker_hid,
     a_second_marker_deletes_nothing,
     a_version_that_the_marker_did_not_hide_stays_hidden,
+    a_file_whose_versions_were_all_deleted_by_id_comes_back,
 }
 
 async fn start_window(world: &World) {
@@ -141,4 +142,20 @@ async fn a_version_that_the_marker_did_not_hide_stays_hidden(world: World) {
         delete(&world, "bob", "k", version.as_ref()).await;
     }
     assert_eq!(deleted(&world, &bucket).await, ["k ann Some(2)"]);
+}
+
+async fn a_file_whose_versions_were_all_deleted_by_id_comes_back(world: World) {
+    let bucket = world.versioned_bucket("b").await;
+    let only = put(&world, "one", 1).await;
+    let older = put(&world, "two", 2).await;
+    let at_cut = put(&world, "two", 3).await;
+    start_window(&world).await;
+    delete(&world, "ann", "one", only.as_ref()).await;
+    for version in [at_cut, None, older] {
+        delete(&world, "bob", "two", version.as_ref()).await;
+    }
+    assert_eq!(
+        deleted(&world, &bucket).await,
+        ["one ann Some(1)", "two bob Some(3)"]
+    );
 }
