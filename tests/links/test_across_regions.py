@@ -1,7 +1,8 @@
-"""Imports and links in a cluster of two regions."""
+"""Imports, links, usage and history in a cluster of two regions."""
 
 import contextlib
 import copy
+import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -91,6 +92,37 @@ def test_replicas_come_from_and_reach_both_regions(cluster, west, serve, name):
     assert contents(west, name) == contents(serve, name) and len(versions(serve, name)["a"]) == 3
     wait("the copies", lambda: is_in_both_regions(cluster, name))
     serve.s3.delete_bucket_replication(Bucket=name)
+
+
+def test_a_team_works_and_restores_in_the_second_region(cluster, west, name):
+    created = json.loads(cluster.admin(f"--json iam account create {name}"))
+    key = created["access_key"], created["secret_key"]
+    cluster.admin(f"bucket create {name} --account {name} --policy both")
+
+    def as_team(side, words):
+        return side.shell(f"AWS_ACCESS_KEY_ID={key[0]} AWS_SECRET_ACCESS_KEY={key[1]} AWS_ENDPOINT_URL={side.s3_url} holdfast {words}")
+
+    here, there = (side.client("s3", key) for side in [cluster, west])
+    as_team(west, f"history keep s3://{name} 1d")
+    here.put_object(Bucket=name, Key="raw/east", Body=bytes(100))
+    there.put_object(Bucket=name, Key="raw/west", Body=bytes(2000))
+    # This makes the window keep both objects, without waiting for the worker.
+    cluster.admin(f"snapshot create {name} now")
+    there.delete_object(Bucket=name, Key="raw/west")
+    assert "1 restored, 0 deleted, 0 skipped" in as_team(west, f"history restore s3://{name}/raw/ --yes")
+    for s3 in [here, there]:
+        assert s3.get_object(Bucket=name, Key="raw/west")["Body"].read() == bytes(2000)
+
+    def traffic(side):
+        total = json.loads(as_team(side, f"admin usage --s3 {side.s3_url} --bucket {name} --minutes 60 --json"))["total"]
+        return total["received_bytes"], total["sent_bytes"]
+
+    wait("the counts of both regions", lambda: traffic(west) == (2100, 4000), 60)
+    assert traffic(cluster) == (2100, 4000)
+    for side in [cluster, west]:
+        entries = json.loads(as_team(side, f"history show --json s3://{name}/raw/west"))["entries"]
+        assert [(it["action"], it["cause"]) for it in entries] == [("written", "restore"), ("deleted", "request"), ("written", "request")]
+        assert {it["author"]["name"] for it in entries} == {f"root key {key[0]}"}
 
 
 def test_a_confined_bucket_gets_no_bytes_through_another_region(cluster, west, minio, proxy, name):
