@@ -4,18 +4,21 @@
     tests/run full console && target/venv/bin/python tests/console/screenshots.py
 
 The pictures go to target/screenshots. With --readme, those that the README shows are also copied to docs/images.
+With --teams, it takes only the pictures teams-*, of accounts, personal keys and share links.
 """
 
 import json
 import pathlib
 import random
+import re
 import shutil
 import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from lab import ROOT, Cluster, ThreeServers
+from identity.issuers import Provider
+from lab import ROOT, Cluster, Serve, ThreeServers
 from lab.browser import Tab, launch
 from playwright.sync_api import expect, sync_playwright
 
@@ -122,7 +125,81 @@ def shoot_dialogs(tab):
     tab.click("Done")
 
 
+def shoot_move(tab):
+    shoot_pages(tab, "teams", {"buckets": {}, "bucket": {"bucket": "films"}})
+    tab.click("Move to another account")
+    tab.fill({"New owner": "archive"})
+    shoot(tab, "teams-move")
+    tab.click("Preview", tab.dialog)
+    tab.page.get_by_role("dialog", name="Move films to account archive?").wait_for()
+    expect(tab.page.locator("dialog")).to_have_count(1)
+    shoot(tab, "teams-move-preview")
+    tab.click("Cancel")
+
+
+def shoot_personal_keys(tab):
+    tab.open("keys")
+    tab.click("Create key")
+    tab.fill({"What is it for?": "rclone on my laptop"})
+    shoot(tab, "teams-key-dialog")
+    tab.confirm()
+    shoot(tab, "teams-key-created")
+    tab.click("Done")
+    shoot_pages(tab, "teams", {"keys": {}})
+
+
+def shoot_links(tab, guest):
+    def share(folder, kind):
+        tab.open("browse", bucket="films", prefix=folder)
+        tab.click("Share folder")
+        tab.fill({"The link lets people": kind})
+        shoot(tab, f"teams-{kind}-link-dialog")
+        tab.confirm()
+        shoot(tab, f"teams-{kind}-link-created")
+        guest.page.goto(tab.dialog.locator(".copyable code").text_content())
+        tab.click("Done")
+        shoot(guest, f"teams-{kind}-page")
+
+    share("trailer/", "folder")
+    share("inbox/", "upload")
+    guest.page.route(re.compile("part=2"), lambda route: route.fulfill(status=400))
+    guest.page.locator("input").set_input_files([
+        {"name": name, "mimeType": "", "buffer": bytes(size)} for name, size in [("notes.txt", 2000), ("take-1.mov", 12 << 20)]])
+    guest.page.get_by_role("alert").wait_for()
+    shoot(guest, "teams-upload-page-interrupted")
+    shoot_pages(tab, "teams", {"shares": {}})
+    tab.click("Revoke")
+    tab.confirm()
+    guest.page.reload()
+    shoot(guest, "teams-link-revoked")
+
+
+def shoot_teams():
+    with Serve() as store, Provider() as provider, sync_playwright() as playwright:
+        created = json.loads(store.admin("--json iam account create video"))
+        store.admin("iam account create archive")
+        store.admin("bucket create backups")
+        s3 = store.client("s3", (created["access_key"], created["secret_key"]))
+        s3.create_bucket(Bucket="films")
+        for key in ["index.m3u8", "poster.png", "segments/0.ts", "trailer-1080p.mp4"]:
+            s3.put_object(Bucket="films", Key=f"trailer/{key}", Body=random.randbytes(random.randrange(2 << 20)))
+        (store.folder / "secrets/client").write_text("a-client-secret\n")
+        store.admin(f"iam --account video oidc-provider set {provider.url} --console-client console --client-secret-file client "
+                    "--group editors=read-write --key-lifetime 30d --private-network")
+        provider_id = json.loads(store.admin(f"--json iam --account video oidc-provider show {provider.url}"))["id"]
+        provider.add_user("ann", groups=["editors"])
+        browser = launch(playwright)
+        operator, member, guest = tabs = [Tab(browser, store) for _ in range(3)]
+        shoot_move(operator.sign_in())
+        shoot_personal_keys(member.sign_in_through(provider, provider_id, "ann"))
+        shoot_links(member, guest)
+        assert [problem for tab in tabs for problem in tab.problems] == []
+
+
 def main():
+    shoot_teams()
+    if "--teams" in sys.argv:
+        return
     store = Cluster(database=ThreeSites)
     store.config = store.database.setting()
     with store, sync_playwright() as playwright:

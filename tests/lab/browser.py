@@ -48,6 +48,15 @@ class Tab:
         expect(self.main).to_contain_text("Share links")
         return self
 
+    def sign_in_through(self, provider, provider_id, subject):
+        """Uses an account's own sign-in address. `provider` is a `Provider` of tests/identity/issuers.py."""
+        self.page.goto(f"{self.store.console}?provider={provider_id}#/shares")
+        self.click(f"Sign in with 127.0.0.1:{provider.port}")
+        self.page.get_by_placeholder("sub").fill(subject)
+        self.click("Authorize")
+        expect(self.main).to_contain_text("Share links")
+        return self
+
     def open(self, page, **query):
         """Shows a page, and waits until all its parts have loaded."""
         self.page.evaluate("""hash => {
