@@ -1,5 +1,6 @@
 """What a release stored, every later one opens whole: stores that were written by released builds."""
 
+import base64
 import datetime
 import glob
 import json
@@ -10,13 +11,16 @@ import subprocess
 import tempfile
 import time
 import urllib.request
+import zlib
 from xml.etree import ElementTree
 
 import botocore.auth
 import pytest
 from botocore.exceptions import ClientError
 from conftest import BINARY, ROOT, needs_own_server
-from released.make_store import KEY, Served, client_of, get, records
+from lab import fetch, wait
+from lab.receiver import event_receiver
+from released.make_store import FILE_SECRET, KEY, Served, client_of, get, records
 
 RELEASED = ROOT / "tests/released"
 NEW = {"Bucket": "plain", "Key": "written-later"}
@@ -27,6 +31,7 @@ pytestmark = needs_own_server
 STORES = [RELEASED / f"store-{it}.tar.xz" for it in ["1a8ea65", "07bf9d8", "c434d29", "8f9f6edb", "6f863fe8", "ba11d88e"]]
 BETWEEN_RELEASES = pytest.mark.parametrize("unpacked", sorted(set(RELEASED.glob("store-*.tar.xz")) - set(STORES)),
                                            indirect=True, ids=lambda packed: packed.name)
+SCHEMA_24 = pytest.mark.parametrize("unpacked", [RELEASED / "store-SCHEMA24.tar.xz"], indirect=True, ids=["schema 24"])
 # The halves of its drives were served apart, by a release whose starts could not tell which was newer.
 FORKED = [RELEASED / "forked-1a8ea65.tar.xz"]
 
@@ -60,6 +65,8 @@ def compare(store, expected):
         check_roles(store, **expected["roles"])
     if "links" in expected:
         check_links(store, expected["links"])
+    if "team" in expected:
+        check_team(store, **expected["team"])
     if "differences" in expected:
         found = json.loads(store.admin("link", "conflicts", "sent", "--json"))["differences"]
         assert {it["key"]: it["keep"] for it in found} == expected["differences"]
@@ -75,6 +82,20 @@ def check_links(store, ids):
     [job] = json.loads(store.admin("import", "status", "--json"))["imports"]
     assert (job["link"], job["phase"]) == ("old", "copied")
     assert KEY in store.admin("link", "list")
+
+
+def check_team(store, key, issuer):
+    team = client_of(store, key)
+    assert [it["Name"] for it in team.list_buckets()["Buckets"]] == ["moved"]
+    assert team.get_object(Bucket="moved", Key="a")["Body"].read() == b"moved"
+    with pytest.raises(ClientError, match="AccessDenied"):
+        store.s3.get_object(Bucket="moved", Key="a")
+    assert [it["Id"] for it in team.get_bucket_notification_configuration(Bucket="moved")["QueueConfigurations"]] == ["new"]
+    assert "jobs: granted to account team" in store.admin("webhook", "list")
+    assert "old: granted team-copy to account team" in store.admin("link", "list")
+    [stored] = json.loads(store.admin("iam", "--account", "team", "oidc-provider", "list", "--json"))["entities"]
+    settings = {"issuer": issuer, "console_client": "console", "key_lifetime_seconds": 30 * 86400, "private_network": True}
+    assert settings.items() <= stored["provider"].items()
 
 
 def check_roles(store, role, provider):
@@ -229,6 +250,45 @@ def test_it_keeps_its_usage_and_authors(unpacked, back_then, with_database):
     found = records(store, expected["first_day"])
     assert found == expected["records"]
     assert found["history"][0]["author"] and found["traffic"][0]["received_bytes"] == 200_006
+    assert store.stop() == 0
+
+
+@SCHEMA_24
+def test_its_event_rule_names_the_buckets_owner(unpacked):
+    expected = json.loads((unpacked / "expected.json").read_text())
+    with event_receiver() as (url, events):
+        store = Served(BINARY, unpacked / "data")
+        (store.folder / "cluster.toml").write_text(f'[[webhook]]\nname = "jobs"\nurl = "{url}"\nallow_loopback = true\n')
+        store.admin("apply", "cluster.toml", "--yes")
+        assert url in store.admin("export")
+        team = client_of(store, expected["team"]["key"])
+        team.put_object(Bucket="moved", Key="later")
+        event = wait("the event", lambda: events)[0]
+        assert (event["configurationId"], event["bucket"]["ownerIdentity"]["principalId"]) == ("new", team.list_buckets()["Owner"]["ID"])
+        assert store.stop() == 0
+
+
+@SCHEMA_24
+def test_its_share_links_last_as_long_as_its_database(unpacked, back_then):
+    """They expire, so the store is opened at the time that it was made."""
+    paths = json.loads((unpacked / "expected.json").read_text())["shares"]
+    store = Served(BINARY, unpacked / "data", back_then)
+    assert fetch(f"{store.s3_url}{paths['folder']}a")[2] == b"shared"
+    listed = json.loads(store.send("GET", "/_share"))["shares"]
+    assert {it["kind"]: (it["max_bytes"], it["used_bytes"], it["files"]) for it in listed} == {"folder": (0, 0, 0), "upload": (10, 4, 1)}
+    file, checksum = f"{store.s3_url}{paths['upload']}?file={FILE_SECRET}", base64.b64encode(zlib.crc32(b"late").to_bytes(4)).decode()
+    status, headers, _ = fetch(f"{file}&part=1", "PUT", b"late", {"x-amz-checksum-crc32": checksum})
+    assert status == 200
+    part = f"<Part><PartNumber>1</PartNumber><ETag>{headers['etag']}</ETag><ChecksumCRC32>{checksum}</ChecksumCRC32></Part>"
+    assert fetch(file, "POST", f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode(), {"Content-Type": "text/plain"})[0] == 200
+    [key] = [it for it in store.keys("shared") if it.startswith("in/")]
+    assert store.read("shared", key) == b"late"
+    assert store.stop() == 0
+
+    lose_database(unpacked / "data")
+    store = Served(BINARY, unpacked / "data", back_then)
+    assert store.read("shared", key) == b"late"
+    assert [fetch(store.s3_url + it)[0] for it in paths.values()] == [403, 403]
     assert store.stop() == 0
 
 

@@ -26,11 +26,12 @@ from botocore.credentials import Credentials
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from lab import BareServe
+from lab import BareServe, fetch
 
 KEY, SECRET = "RELEASEDSTORE0000001", "releasedsecretreleasedsecretreleased0001"
 CUSTOMER_KEY = b"0123456789abcdef0123456789abcdef"
 SIZES = [0, 1, 100, 4096, 65536, 65537, 131072, 524288, 524289, 1_300_000, 1_600_000]
+FILE_SECRET = "f" * 32
 ODD_KEYS = ["a b+c", "näh/ö", "//two", "dot/../dot", "emoji-🎬", "tab\tkey", "trailing/", "%2F",
             "a" * 1000]
 
@@ -161,6 +162,36 @@ def fill_links(store: Served) -> dict[str, str]:
     return {"imported": kept, "sent": sent, "received": sent}
 
 
+def fill_team(store: Served) -> dict[str, Any]:
+    """Stores an account with a moved bucket, grants, an event rule and a provider. Needs the link of `fill_links`."""
+    created = json.loads(store.admin("iam", "account", "create", "team", "--json"))
+    key = {half: created[half] for half in ["access_key", "secret_key"]}
+    store.s3.create_bucket(Bucket="moved")
+    store.s3.put_object(Bucket="moved", Key="a", Body=b"moved")
+    store.admin("bucket", "move", "moved", "--to", "team", "--yes")
+    store.admin("link", "grant", "old", "team-copy", "team")
+    # No event is sent to this address, and none is left pending.
+    store.admin("webhook", "create", "jobs", "--url", store.s3_url, "--allow-loopback")
+    store.admin("webhook", "grant", "jobs", "team")
+    rule = {"Id": "new", "QueueArn": "arn:holdfast:sqs::jobs:webhook", "Events": ["s3:ObjectCreated:*"]}
+    client_of(store, key).put_bucket_notification_configuration(
+        Bucket="moved", NotificationConfiguration={"QueueConfigurations": [rule]}, SkipDestinationValidation=True)
+    issuer = store.s3_url.replace("http:", "https:") + "/team"
+    store.admin("iam", "--account", "team", "oidc-provider", "set", issuer, "--console-client", "console", "--group", "staff=read-write",
+                "--key-lifetime", "30d", "--private-network")
+    return {"key": key, "issuer": issuer}
+
+
+def fill_shares(store: Served) -> dict[str, str]:
+    """Stores a folder link, and an upload link with a file that is begun. Returns their paths."""
+    store.s3.create_bucket(Bucket="shared")
+    store.s3.put_object(Bucket="shared", Key="out/a", Body=b"shared")
+    folder, upload = (json.loads(store.send("POST", f"/_share?bucket=shared&seconds=604800&{it}"))["url"]
+                      for it in ["folder=out%2F", "folder=in%2F&upload-bytes=10"])
+    assert fetch(f"{store.s3_url}{upload}?file={FILE_SECRET}&name=b&size=4", "POST")[0] == 200
+    return {"folder": folder, "upload": upload}
+
+
 def records(store: Served, first_day: str) -> dict[str, Any]:
     """Returns the authors of a deleted file, and the traffic of a bucket that no later test uses."""
     history = json.loads(store.send("GET", "/past?path=deleted&x-holdfast-history="))["entries"]
@@ -265,6 +296,7 @@ def fill(store):
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
             "glacier_drive_class": "hdd", "access": fill_access(store), "history": fill_history(store),
             "roles": fill_roles(store), "links": fill_links(store), "differences": {"conflict": "both"},
+            "team": fill_team(store), "shares": fill_shares(store),
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 
