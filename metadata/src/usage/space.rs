@@ -14,6 +14,7 @@ use crate::sql::{ListSql, Tx, list, values};
 /// The account's id, the bucket, the account's name, the stored bytes and the raw bytes.
 type BucketSize = (String, String, String, u64, u64);
 
+/// Skips a bucket that has moved since its size was read, so that its former account does not pay too.
 static RECORD: ListSql = ListSql::new(
     &[
         Text("account_id"),
@@ -23,7 +24,8 @@ static RECORD: ListSql = ListSql::new(
         Number("raw_bytes"),
     ],
     "INSERT INTO usage_space (start_ms, account_id, bucket, account_name, stored_bytes, raw_bytes) \
-     SELECT $2, account_id, bucket, account_name, stored_bytes, raw_bytes FROM listed WHERE true \
+     SELECT $2, account_id, bucket, account_name, stored_bytes, raw_bytes FROM listed WHERE NOT EXISTS \
+     (SELECT 1 FROM buckets WHERE name = listed.bucket AND COALESCE(owner_id, '100000000001') <> listed.account_id) \
      ON CONFLICT (start_ms, account_id, bucket) DO UPDATE SET stored_bytes = excluded.stored_bytes, \
      raw_bytes = excluded.raw_bytes WHERE usage_space.stored_bytes < excluded.stored_bytes",
 );
