@@ -18,9 +18,11 @@ function attempt(method, query, { body, headers = {}, onprogress } = {}) {
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
     request.upload.onprogress = (event) => onprogress?.(event.loaded);
     request.onloadend = () => {
-      const { status, responseXML } = request;
+      const { status, responseText } = request;
       if (status === 200) return resolve(request);
-      const text = (name) => responseXML?.querySelector(name)?.textContent;
+      // For a body that is not XML, the browser would build a styled error page, which this page's policy forbids.
+      const xml = responseText.startsWith("<?xml") ? request.responseXML : null;
+      const text = (name) => xml?.querySelector(name)?.textContent;
       const message = status ? `The server responded with status ${status}.` : "The server can't be reached.";
       reject({ status, code: text("Code"), message: text("Message") ?? message });
     };
