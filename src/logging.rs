@@ -15,7 +15,7 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
-use self::escape::{EscapedFields, JsonStderr};
+use self::escape::{EscapedFields, LogWriter};
 
 /// Initializes logging. Must be called once, before anything logs.
 pub(crate) fn start() -> anyhow::Result<()> {
@@ -30,13 +30,13 @@ pub(crate) fn start() -> anyhow::Result<()> {
         Ok("json") => builder
             .json()
             .flatten_event(true)
-            .with_writer(|| JsonStderr)
+            .with_writer(|| LogWriter { is_json: true })
             .init(),
         Ok("text" | "") | Err(_) => builder
             .with_ansi(std::io::stderr().is_terminal())
             .with_target(false)
             .fmt_fields(EscapedFields)
-            .with_writer(std::io::stderr.with_filter(is_shown))
+            .with_writer((|| LogWriter { is_json: false }).with_filter(is_shown))
             .init(),
         Ok(other) => anyhow::bail!("HOLDFAST_LOG_FORMAT is `text` or `json`, not `{other}`"),
     }

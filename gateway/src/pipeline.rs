@@ -32,7 +32,6 @@ use holdfast_macros::boxed;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Routine, Scheme,
-    without_share_token,
 };
 use holdfast_s3::address::{Addressing, Target};
 use holdfast_s3::cors::{self, Cookies, Preflight};
@@ -316,9 +315,6 @@ impl Pipeline {
             let error = minio::with_hint(head, error);
             span.record("code", error.code().as_str());
             if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
-                // A share link that was sent to a bucket has its token in the refused key.
-                let reason = reason.to_string();
-                let reason = without_share_token(&reason);
                 span.record("reason", tracing::field::display(reason));
             }
             audit_error(trail, head, &addressing, &error);

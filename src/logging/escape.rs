@@ -1,8 +1,10 @@
-//! Escapes every message and field of the log, so that no call site has to.
+//! Escapes every message and field of the log, and hides the tokens of share links, so that no call
+//! site has to.
 
 use std::{fmt, io};
 
 use holdfast_gateway::audit::{is_unprintable, printable_json};
+use holdfast_net::server::without_share_token;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
@@ -29,12 +31,18 @@ impl fmt::Write for EscapedText<'_> {
     }
 }
 
-/// Standard error for the JSON log. Each write is one complete line.
-pub(super) struct JsonStderr;
+/// Standard error for the log. Each write is one complete line.
+pub(super) struct LogWriter {
+    pub(super) is_json: bool,
+}
 
-impl io::Write for JsonStderr {
+impl io::Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(printable_json(line).as_deref().unwrap_or(line))?;
+        let text = String::from_utf8_lossy(line);
+        let text = without_share_token(&text);
+        let bytes = text.as_bytes();
+        let escaped = self.is_json.then(|| printable_json(bytes)).flatten();
+        io::stderr().write_all(escaped.as_deref().unwrap_or(bytes))?;
         Ok(line.len())
     }
 

@@ -114,7 +114,7 @@ def test_an_upload_link_continues_a_file_and_keeps_to_its_limit(store, tab, new_
 
 
 def test_a_teams_link_has_its_makers_current_rights_and_its_token_is_stored_nowhere():
-    with Serve('[audit]\ntarget = "audit.jsonl"\n') as store:
+    with Serve('[audit]\ntarget = "audit.jsonl"\n', environment={"HOLDFAST_LOG": "debug"}) as store:
         account = json.loads(store.admin("--json iam account create team"))
         root = account["access_key"], account["secret_key"]
         s3, iam = store.client("s3", root), store.client("iam", root)
@@ -152,7 +152,8 @@ def test_a_teams_link_has_its_makers_current_rights_and_its_token_is_stored_nowh
 
         token = link["url"].split("/")[-2].encode()
         assert token not in fetch(url)[2]
-        assert fetch(url.replace("/_share/", "/films/_share/"))[0] == 403
+        mistakes = [(store.s3_url, store.admin_url), *(("_share/", it) for it in ["_share%2F", "_share//", "films/_share/"])]
+        assert [fetch(url.replace(*it))[0] for it in mistakes] == [403] * 4
         audit = store.folder / "audit.jsonl"
         wait("the audit log", lambda: "/films/_share/REDACTED/one" in audit.read_text())
         store.stop()

@@ -19,19 +19,22 @@ use super::limits::counts::RequestSlot;
 use super::limits::reserve::Admission;
 use super::service::{Outcome, RequestId, Routine};
 
-/// Returns a path that may be logged. The hexadecimal token of a share link is hidden wherever it
-/// is, because a proxy or a client may have put something in front of it.
-pub fn without_share_token(path: &str) -> Cow<'_, str> {
-    const BEFORE_TOKEN: &str = "_share/";
+/// Returns a text that may be logged. The hexadecimal token of a share link is hidden wherever it
+/// is, because a proxy or a client may have put something in front of it, or changed its slash.
+pub fn without_share_token(text: &str) -> Cow<'_, str> {
+    const BEFORE_TOKEN: &str = "_share";
     /// Fewer digits than this reveal too little of a token, and are probably part of a key.
     const MIN_DIGITS: usize = 16;
-    if !path.contains(BEFORE_TOKEN) {
-        return Cow::Borrowed(path);
+    if !text.contains(BEFORE_TOKEN) {
+        return Cow::Borrowed(text);
     }
-    let pieces = path.split(BEFORE_TOKEN).enumerate().map(|(index, piece)| {
-        let rest = piece.trim_start_matches(|it: char| it.is_ascii_hexdigit());
-        match index > 0 && piece.len() - rest.len() >= MIN_DIGITS {
-            true => format!("REDACTED{rest}"),
+    let pieces = text.split(BEFORE_TOKEN).enumerate().map(|(index, piece)| {
+        let token = ["/", "%2F", "%2f"]
+            .into_iter()
+            .fold(piece, |rest, slash| rest.trim_start_matches(slash));
+        let rest = token.trim_start_matches(|it: char| it.is_ascii_hexdigit());
+        match index > 0 && token.len() < piece.len() && token.len() - rest.len() >= MIN_DIGITS {
+            true => format!("/REDACTED{rest}"),
             false => piece.to_owned(),
         }
     });
@@ -91,7 +94,6 @@ impl Exchange {
     ) -> Self {
         activity.request_began(head.version);
         let id = RequestId::generate();
-        let path = without_share_token(head.uri.path());
         // A span's level has to be a constant.
         macro_rules! span_at {
             ($level:expr) => {
@@ -102,7 +104,7 @@ impl Exchange {
                     %id,
                     client = %client.ip(),
                     method = %head.method,
-                    path = &*path,
+                    path = head.uri.path(),
                     operation = field::Empty,
                     bucket = field::Empty,
                     access_key = field::Empty,
