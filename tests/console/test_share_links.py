@@ -113,6 +113,15 @@ def test_an_upload_link_continues_a_file_and_keeps_to_its_limit(store, tab, new_
     assert b"film.mp4" not in fetch(url + "?list-type=2")[2]
 
 
+def test_a_link_does_not_open_a_later_bucket_of_the_same_name(store, bucket):
+    folder, inbox = (share(store, store.key, f"create s3://{bucket}/ {it}")["url"] for it in ["", "--upload 1MiB"])
+    store.s3.delete_bucket(Bucket=bucket)
+    store.s3.create_bucket(Bucket=bucket)
+    store.s3.put_object(Bucket=bucket, Key="secret", Body=b"secret")
+    responses = [fetch(folder), fetch(folder + "secret"), fetch(f"{inbox}?file={'a' * 32}&size=1&name=a", "POST")]
+    assert [(status, b"has expired" in body) for status, _, body in responses] == [(403, True)] * 3
+
+
 def test_a_teams_link_has_its_makers_current_rights_and_its_token_is_stored_nowhere():
     with Serve('[audit]\ntarget = "audit.jsonl"\n', environment={"HOLDFAST_LOG": "debug"}) as store:
         account = json.loads(store.admin("--json iam account create team"))

@@ -219,6 +219,9 @@ impl Pipeline {
             // With this code, a read on a standby that lacks a new key is repeated on the leader.
             let maker = context.caller.as_ref().map(|it| Arc::clone(&it.identity));
             let maker = maker.ok_or(S3Error::new(ErrorCode::InvalidToken))?;
+            if context.bucket.as_ref().map(|it| it.bucket.id) != link.bucket_id {
+                return Err(S3Error::new(ErrorCode::NoSuchBucket));
+            }
             usage.assign(&self.usage, Some(&*maker), &context);
             return Ok(Sender {
                 principal: Principal::Signed(maker),

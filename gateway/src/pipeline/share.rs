@@ -16,6 +16,7 @@ use std::sync::OnceLock;
 
 use futures::FutureExt;
 use holdfast_metadata::Metadata;
+use holdfast_metadata::model::BucketId;
 use holdfast_model::share::{SHARE_SEGMENT, ShareKind, ShareLink};
 use holdfast_net::HttpUrl;
 use holdfast_net::server::AbortReason;
@@ -53,6 +54,7 @@ const OBJECT_CSP: &str = "sandbox allow-downloads; default-src 'none'; img-src '
 #[derive(Debug, Clone)]
 pub(crate) struct ViaLink {
     pub(super) access_key: String,
+    pub(super) bucket_id: Option<BucketId>,
     pub(crate) age_ms: u64,
 }
 
@@ -226,6 +228,7 @@ impl Visit<'_> {
                 ErrorCode::AccessDenied,
                 "The link's sender is not allowed to do this, so the link is not either. Ask its sender.",
             ),
+            Some(ErrorCode::NoSuchBucket) => link_ended(),
             Some(code) => S3Error::new(code),
         };
         for (name, value) in &only(response.headers(), &[CONTENT_RANGE, RETRY_AFTER]) {
@@ -266,6 +269,7 @@ fn operation_head(
         .insert(HOST, HeaderValue::from_static("127.0.0.1"));
     head.extensions.insert(ViaLink {
         access_key: share.access_key.clone().unwrap_or_default(),
+        bucket_id: share.bucket_id,
         age_ms: now_ms.saturating_sub(share.created_ms),
     });
     Ok(head)

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::BucketId;
+
 /// The first segment of the path of a folder link or an upload link. No bucket can have this name.
 pub const SHARE_SEGMENT: &str = "_share";
 
@@ -29,6 +31,9 @@ pub struct Share {
     pub kind: ShareKind,
     /// The bucket.
     pub bucket: String,
+    /// The bucket's id, so that a folder link or an upload link opens no later bucket of that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket_id: Option<BucketId>,
     /// The object's key, or the folder: empty, or with a final slash.
     pub key: String,
     /// The version of the object, if the link names one.

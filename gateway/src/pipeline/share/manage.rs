@@ -63,7 +63,7 @@ impl Pipeline {
         let token = hex::encode(rand::random::<[u8; 20]>());
         let mut link = new_link(&token, caller, query, metadata.now_ms())?;
         trail.target(Some(&link.share.bucket), Some(&link.share.key), None);
-        self.authorize_share(head, request_id, caller, &link)
+        self.authorize_share(head, request_id, caller, &mut link)
             .await?;
         if !metadata.is_upgraded().await.map_err(metadata_failure)? {
             return Err(S3Error::invalid_request(
@@ -92,17 +92,20 @@ impl Pipeline {
         Ok(response::json(&link))
     }
 
-    /// Refuses a link that could not work today. Each use is authorized again.
+    /// Ties a link to its bucket, and refuses it if it could not work today. Each use is authorized
+    /// again.
     async fn authorize_share(
         &self,
         outer: &Parts,
         request_id: &str,
         caller: &Caller,
-        link: &ShareLink,
+        link: &mut ShareLink,
     ) -> Reply<()> {
-        let share = &link.share;
-        let bucket = BucketName::parse(&share.bucket)?;
+        let bucket = BucketName::parse(&link.share.bucket)?;
         let context = self.load(None, Some(&bucket)).await?;
+        link.share.bucket_id = context.bucket.as_ref().map(|it| it.bucket.id);
+        let link = &*link;
+        let share = &link.share;
         let any_key = format!("{}*", share.key);
         let listing = [
             ("list-type", "2"),
