@@ -113,6 +113,39 @@ def test_an_upload_link_continues_a_file_and_keeps_to_its_limit(store, tab, new_
     assert b"film.mp4" not in fetch(url + "?list-type=2")[2]
 
 
+def test_a_refused_or_aborted_file_does_not_use_up_an_upload_link(store, new_tab, bucket, tmp_path):
+    link = share(store, store.key, f"create s3://{bucket}/ --upload 20MiB")
+    film = tmp_path / "film.mp4"
+    film.write_bytes(bytes(17 * MIB))
+
+    def used():
+        return next((it["used_bytes"], it["files"]) for it in share(store, store.key, "list")["shares"] if it["id"] == link["id"])
+
+    store.admin(f"bucket quota {bucket} --bytes 10MiB")
+    guest = new_tab()
+    guest.page.goto(link["url"])
+    guest.page.locator("input").set_input_files(film)
+    expect(guest.page.get_by_role("alert")).to_contain_text("quota")
+    assert used() == (0, 0)
+
+    store.admin(f"bucket quota {bucket} --none")
+    guest.page.route(re.compile("part=2"), lambda route: route.fulfill(status=400))
+    guest.click("Try again")
+    expect(guest.page.get_by_role("alert")).to_contain_text("400")
+    guest.page.unroute_all()
+    [upload] = store.s3.list_multipart_uploads(Bucket=bucket)["Uploads"]
+    store.s3.abort_multipart_upload(Bucket=bucket, Key=upload["Key"], UploadId=upload["UploadId"])
+    with guest.page.expect_request(re.compile("part=1")) as request:
+        guest.click("Try again")
+    expect(guest.main.locator("li small")).to_have_text("Sent")
+    assert [store.read(bucket, it) for it in store.keys(bucket)] == [film.read_bytes()]
+
+    # A completed upload is gone too, but its file still counts.
+    last_part = request.value.url.replace("part=1", "part=3")
+    assert fetch(last_part, "PUT", bytes(MIB), {"x-amz-checksum-crc32": "AAAAAA=="})[0] == 404
+    assert used() == (17 * MIB, 1)
+
+
 def test_a_link_does_not_open_a_later_bucket_of_the_same_name(store, bucket):
     folder, inbox = (share(store, store.key, f"create s3://{bucket}/ {it}")["url"] for it in ["", "--upload 1MiB"])
     store.s3.delete_bucket(Bucket=bucket)

@@ -55,6 +55,8 @@ pub(crate) struct Facts {
     pub(crate) is_like_minio: bool,
     /// Whether the server itself sends the request, for an import or a replication rule.
     pub(crate) is_server_copy: bool,
+    /// The size that a new multipart upload will have. Only an upload link knows it.
+    pub(crate) announced_len: Option<u64>,
     /// The tags that the request gives to an object or a new bucket.
     pub(super) tags: BTreeMap<String, String>,
     /// Set if the write reuses the attributes of a stored object or upload, as a rename does.
@@ -93,6 +95,7 @@ impl Facts {
         facts.tls_version = head.extensions.get().copied();
         facts.unknown_client = head.extensions.get().copied();
         if let Some(link) = head.extensions.get::<ViaLink>() {
+            facts.announced_len = link.file_len;
             // A policy that restricts presigned URLs must restrict these links too.
             facts.condition_overrides = ConditionValues::default()
                 .with("s3:authType", "REST-QUERY-STRING")
@@ -114,6 +117,7 @@ impl Facts {
             drops_leading_slashes: false,
             is_like_minio: false,
             is_server_copy: false,
+            announced_len: None,
             tags: BTreeMap::new(),
             inherited: None,
             if_match: None,

@@ -56,6 +56,8 @@ pub(crate) struct ViaLink {
     pub(super) access_key: String,
     pub(super) bucket_id: Option<BucketId>,
     pub(crate) age_ms: u64,
+    /// The size of the file that the operation begins.
+    pub(crate) file_len: Option<u64>,
 }
 
 /// One request with a valid link.
@@ -271,6 +273,7 @@ fn operation_head(
         access_key: share.access_key.clone().unwrap_or_default(),
         bucket_id: share.bucket_id,
         age_ms: now_ms.saturating_sub(share.created_ms),
+        file_len: None,
     });
     Ok(head)
 }

@@ -95,6 +95,7 @@ async fn concurrent_files_stay_within_the_limit_of_an_upload_link(world: World) 
         key: key.to_owned(),
         upload_id: String::new(),
         size,
+        is_sealed: false,
     };
     let begun = ["a", "b", "c", "d", "e", "f"]
         .map(|id| metadata.begin_shared_file("link", id, file(id, 10)));
@@ -106,6 +107,15 @@ async fn concurrent_files_stay_within_the_limit_of_an_upload_link(world: World) 
     assert_eq!(repeated.await.unwrap().as_ref(), Some(&begun[0]));
     let stored = metadata.share_link("link").await.unwrap().unwrap().share;
     assert_eq!((stored.used_bytes, stored.files), (30, 3));
+
+    metadata.seal_shared_file(&begun[0].key).await.unwrap();
+    for (index, upload_id) in [(0, ""), (1, "other"), (2, ""), (2, "")] {
+        let released = metadata.release_shared_file("link", &begun[index].key, upload_id);
+        released.await.unwrap();
+    }
+    let stored = metadata.share_link("link").await.unwrap().unwrap().share;
+    assert_eq!((stored.used_bytes, stored.files), (20, 2));
+    assert_eq!(metadata.shared_file(&begun[2].key).await.unwrap(), None);
 
     assert!(!metadata.revoke_share_link("bob", "link").await.unwrap());
     assert!(metadata.revoke_share_link("ann", "link").await.unwrap());

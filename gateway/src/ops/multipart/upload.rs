@@ -15,6 +15,7 @@ use holdfast_s3::op::{
 use crate::access::{self, Object};
 use crate::ops::error::Target;
 use crate::ops::list::owners;
+use crate::ops::write::quota::WriteTarget;
 use crate::ops::{Handler, convert};
 
 impl Handler {
@@ -59,6 +60,10 @@ impl Handler {
         };
         self.plan(policy, &bucket, &object)?;
         let target = Target::object(&input.bucket, &input.key, None);
+        if let Some(len) = self.request.facts.announced_len {
+            let object = WriteTarget::Object(&input.key);
+            Box::pin(self.check_quota(&bucket, len, object, target)).await?;
+        }
         let upload = self.metadata.create_upload(command).await;
         let upload = upload.map_err(|error| match (error, class) {
             // The storage class's policy was deleted after the lookup.

@@ -21,7 +21,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderName, IF_NONE_MATCH
 use http::{HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
-use super::{Reply, Visit, id_of, number, only, page};
+use super::{Reply, ViaLink, Visit, id_of, number, only, page};
 use crate::ops::metadata_failure;
 use crate::pipeline::InternalBody;
 
@@ -87,6 +87,9 @@ impl Visit<'_> {
         let (time, random) = (time.replace(':', ""), rand::random::<[u8; 6]>());
         let key = format!("{}{time:.17}Z-{}/{name}", share.key, hex::encode(random));
         let mut head = self.operation(Method::POST, &key, &[("uploads", "")], &[])?;
+        if let Some(link) = head.extensions.get_mut::<ViaLink>() {
+            link.file_len = Some(size);
+        }
         let content_type = inert_type(self.query.get("type")?.unwrap_or_default());
         head.headers.insert(CONTENT_TYPE, content_type);
         head.headers
@@ -96,6 +99,7 @@ impl Visit<'_> {
             key,
             upload_id: created.require_text("UploadId")?,
             size,
+            is_sealed: false,
         })
     }
 
@@ -114,14 +118,25 @@ impl Visit<'_> {
         let checksum = HeaderName::from_static("x-amz-checksum-crc32");
         let mut head = self.operation(Method::PUT, &file.key, &query, &[checksum])?;
         head.headers.insert(CONTENT_LENGTH, len);
-        let stored = self.run(head, body).await?;
+        let stored = self.run(head, body).await;
+        if matches!(&stored, Err(error) if error.code() == ErrorCode::NoSuchUpload) {
+            // The page now sends the file again, which must not count twice.
+            let id = self.file_id()?;
+            let released = self
+                .metadata
+                .release_shared_file(&self.link.id, &id, &file.upload_id);
+            released.await.map_err(metadata_failure)?;
+        }
+        let stored = stored?;
         let mut response = response::bare(StatusCode::OK);
         *response.headers_mut() = only(stored.headers(), &[ETAG]);
         Ok(response)
     }
 
     pub(super) async fn complete_file(&self, body: InternalBody) -> Reply {
-        let file = self.file().await?;
+        let file = self.metadata.seal_shared_file(&self.file_id()?).await;
+        let file = file.map_err(metadata_failure)?;
+        let file = file.ok_or(S3Error::new(ErrorCode::NoSuchUpload))?;
         let query = [("uploadId", file.upload_id.as_str())];
         let mut head = self.operation(Method::POST, &file.key, &query, &[CONTENT_LENGTH])?;
         head.headers

@@ -2,7 +2,8 @@
 //!
 //! An upload link counts each file with its declared size when the file is begun, under the lock of
 //! the link's row. The gateway then accepts only parts that fit that size. So the limit holds across
-//! gateways, an abandoned file counts, and a repeated part does not count again.
+//! gateways, an abandoned file counts, and a repeated part does not count again. A file whose upload
+//! was aborted is released when its sender returns.
 
 use std::cmp::Reverse;
 
@@ -38,6 +39,9 @@ pub struct SharedFile {
     pub upload_id: String,
     /// Its declared size in bytes.
     pub size: u64,
+    /// Whether its completion was requested. If its upload is gone, it may then be an object.
+    #[serde(default)]
+    pub is_sealed: bool,
 }
 
 /// Returns whether an upload link's limits leave space for a further file.
@@ -95,6 +99,20 @@ impl Metadata {
     pub async fn shared_file(&self, id: &str) -> Result<Option<SharedFile>> {
         let record = self.console_record(RecordKind::SharedFile, id).await?;
         record.as_ref().map(detail_of).transpose()
+    }
+
+    /// Returns a file that is about to be completed, and makes it count for good.
+    #[boxed]
+    pub async fn seal_shared_file(&self, id: &str) -> Result<Option<SharedFile>> {
+        let Some(record) = self.console_record(RecordKind::SharedFile, id).await? else {
+            return Ok(None);
+        };
+        let mut file: SharedFile = detail_of(&record)?;
+        file.is_sealed = true;
+        // If the record has changed, it is sealed already or its upload is gone.
+        let detail = json(&file)?;
+        self.update_console_record(&record, detail).await?;
+        Ok(Some(file))
     }
 }
 
@@ -177,13 +195,8 @@ pub async fn begin_shared_file(
     id: &str,
     file: SharedFile,
 ) -> Result<Option<SharedFile>> {
-    let sql = tx.dialect().pick(
-        "SELECT detail, expires_ms FROM console_records WHERE kind = 'share' AND id = $1",
-        "SELECT detail, expires_ms FROM console_records WHERE kind = 'share' AND id = $1 FOR UPDATE",
-    );
-    let (mut share, expires_ms): (Share, u64) = match tx.fetch_one(sql, values![link_id]).await? {
-        Some(row) => (row.json(0)?, row.number(1)?),
-        None => return Ok(None),
+    let Some((mut share, expires_ms)) = lock_link(tx, link_id).await? else {
+        return Ok(None);
     };
     if let Some(earlier) = table::find(tx, RecordKind::SharedFile, id).await? {
         return detail_of(&earlier).map(Some);
@@ -193,9 +206,7 @@ pub async fn begin_shared_file(
     }
     share.used_bytes += file.size;
     share.files += 1;
-    let detail = json(&share)?;
-    let sql = "UPDATE console_records SET detail = $2 WHERE kind = 'share' AND id = $1";
-    tx.execute(sql, values![link_id, &detail]).await?;
+    update_link(tx, link_id, &share).await?;
     let record = ConsoleRecord {
         kind: RecordKind::SharedFile,
         id: id.to_owned(),
@@ -205,4 +216,49 @@ pub async fn begin_shared_file(
     };
     table::add_console_record(tx, record).await?;
     Ok(Some(file))
+}
+
+/// Forgets a file whose upload no longer exists, and returns its size to the link. Does nothing if
+/// the file is sealed, or has another upload by now.
+#[command(keeps_settings)]
+pub async fn release_shared_file(
+    tx: &mut Tx<'_>,
+    link_id: &str,
+    id: &str,
+    upload_id: &str,
+) -> Result<()> {
+    let Some((mut share, _)) = lock_link(tx, link_id).await? else {
+        return Ok(());
+    };
+    let Some(record) = table::find(tx, RecordKind::SharedFile, id).await? else {
+        return Ok(());
+    };
+    let file: SharedFile = detail_of(&record)?;
+    if file.is_sealed || file.upload_id != upload_id {
+        return Ok(());
+    }
+    let sql = "DELETE FROM console_records WHERE kind = 'shared-file' AND id = $1";
+    tx.execute(sql, values![id]).await?;
+    share.used_bytes = share.used_bytes.saturating_sub(file.size);
+    share.files = share.files.saturating_sub(1);
+    update_link(tx, link_id, &share).await
+}
+
+/// Locks a link's row. Returns the link and its expiry.
+async fn lock_link(tx: &mut Tx<'_>, id: &str) -> Result<Option<(Share, u64)>> {
+    let sql = tx.dialect().pick(
+        "SELECT detail, expires_ms FROM console_records WHERE kind = 'share' AND id = $1",
+        "SELECT detail, expires_ms FROM console_records WHERE kind = 'share' AND id = $1 FOR UPDATE",
+    );
+    match tx.fetch_one(sql, values![id]).await? {
+        Some(row) => Ok(Some((row.json(0)?, row.number(1)?))),
+        None => Ok(None),
+    }
+}
+
+async fn update_link(tx: &mut Tx<'_>, id: &str, share: &Share) -> Result<()> {
+    let detail = json(share)?;
+    let sql = "UPDATE console_records SET detail = $2 WHERE kind = 'share' AND id = $1";
+    tx.execute(sql, values![id, &detail]).await?;
+    Ok(())
 }
