@@ -91,7 +91,7 @@ def test_ffmpeg_decodes_the_same_frames_as_from_the_file(film, publish, start, f
     assert sum(not line.startswith("#") for line in remote.splitlines()) == frames
 
 
-def test_ffmpeg_plays_a_private_playlist_through_a_folder_link(film, s3, bucket, tmp_path):
+def test_ffmpeg_and_chromium_play_a_private_playlist_through_a_folder_link(film, s3, bucket, tmp_path, in_chromium):
     playlist = tmp_path / "index.m3u8"
     ffmpeg("-i", film, "-c", "copy", "-f", "hls", "-hls_time", 4, "-hls_list_size", 0, playlist)
     for path in tmp_path.iterdir():
@@ -101,6 +101,11 @@ def test_ffmpeg_plays_a_private_playlist_through_a_folder_link(film, s3, bucket,
     local, remote = (ffmpeg("-i", source, "-f", "framecrc", "-") for source in [playlist, link + playlist.name])
     assert remote == local
     assert sum(not line.startswith("#") for line in remote.splitlines()) == FRAMES
+    script = """
+        const video = Object.assign(document.createElement("video"), {src: url, muted: true, preload: "auto"});
+        await new Promise((resolve, reject) => Object.assign(video, {oncanplay: resolve, onerror: () => reject(video.error.message)}));
+        return [video.duration, video.videoWidth];"""
+    assert in_chromium(script, link + playlist.name) == [20, 320]
 
 
 @pytest.mark.parametrize("segment_seconds", [1, 20])
