@@ -37,18 +37,21 @@ def test_a_bucket_moves_after_a_preview(store, new_tab):
     store.s3.create_bucket(Bucket="films")
     store.s3.create_bucket(Bucket="own")
     store.s3.put_object(Bucket="films", Key="a.mov", Body=b"film")
+    store.s3.put_object(Bucket="films", Key="cut.mov", Body=b"cut")
+    store.admin("snapshot create films before")
+    store.s3.delete_object(Bucket="films", Key="cut.mov")
     store.s3.put_bucket_policy(Bucket="films", Policy=json.dumps({"Version": "2012-10-17", "Statement": {
         "Sid": "KeepFilms", "Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::films/*"}}))
 
-    store.admin("snapshot create films before")
     store.admin("fork create films before trial")
     assert "forks read its objects" in refused(store, "bucket move films --to lab")
     assert "forks read its objects" in refused(store, "bucket move films --to lab --yes")
     assert "fork detach trial" in refused(store, "bucket move trial --to lab --yes")
     store.admin("fork delete trial --yes")
     assert "there is no account nobody" in refused(store, "bucket move films --to nobody")
+    wait("the size of the history", lambda: "3 B in 1 version" in store.admin("history show films"))
     preview = refused(store, "bucket move films --to lab")
-    for part in ["from account holdfast", f"to account lab ({lab_id})", "KeepFilms", "add --yes"]:
+    for part in ["from account holdfast", f"to account lab ({lab_id})", "KeepFilms", "pays for 3 B of history", "add --yes"]:
         assert part in preview
     assert [reads(it) for it in (store.s3, lab, video)] == [True, False, False]
 

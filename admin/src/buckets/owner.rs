@@ -2,7 +2,10 @@
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::owner::{BucketMove, BucketMoveView};
+use holdfast_admin_api::units::bytes;
 use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::model::BucketLock;
+use holdfast_metadata::snapshots::History;
 
 use crate::buckets::usage_view;
 use crate::catalog::Catalog;
@@ -19,11 +22,12 @@ async fn move_bucket(catalog: &Catalog, call: &Call<api::MoveBucket>) -> Reply<B
     let from = account_limits::find(catalog, &bucket.owner.to_string()).await?;
     let to = account_limits::find(catalog, &request.account).await?;
     let (from_id, to_id) = (from.id, to.id);
+    let history = metadata.history(bucket).await?;
     let mut view = BucketMoveView {
         bucket: bucket.name.clone(),
         counted: usage_view(metadata.bucket_quota_usage(bucket.id).await?),
         policy: context.policy_text.clone(),
-        effects: effects(&context, &to.name),
+        effects: effects(&context, &history, &to.name),
         from: account_limits::view(catalog, from).await?,
         to: account_limits::view(catalog, to).await?,
         obstacles: Vec::new(),
@@ -42,7 +46,7 @@ async fn move_bucket(catalog: &Catalog, call: &Call<api::MoveBucket>) -> Reply<B
     Ok(view)
 }
 
-fn effects(context: &BucketContext, to: &str) -> Vec<String> {
+fn effects(context: &BucketContext, history: &History, to: &str) -> Vec<String> {
     let (bucket, owner) = (&context.bucket, &context.access.owner);
     let from = &owner.name;
     let mut effects = vec![
@@ -53,6 +57,20 @@ fn effects(context: &BucketContext, to: &str) -> Vec<String> {
             "the keys, users and share links of account {from} lose all access that the bucket policy does not grant them"
         ),
     ];
+    if history.kept.bytes > 0 {
+        effects.push(format!(
+            "account {to} also pays for {} of history, which the sizes above leave out",
+            bytes(history.kept.bytes)
+        ));
+    }
+    if !history.settings.schedules.is_empty() {
+        effects.push("its snapshot schedules stay in force".to_owned());
+    }
+    if bucket.object_lock != BucketLock::Off {
+        effects.push(format!(
+            "its object lock stays in force, so account {to} pays for locked versions that it can't delete"
+        ));
+    }
     let policy = context.policy_text.as_deref().unwrap_or_default();
     if policy.contains(&owner.id.to_string()) || policy.contains(owner.canonical_id.as_str()) {
         effects.push(format!(

@@ -38,6 +38,7 @@ use crate::identity::access::bucket::ACL;
 use crate::links::routes::routes;
 use crate::model::Bucket;
 use crate::snapshots::base_denies::bases;
+use crate::snapshots::quota_limit::would_exceed_quota_of;
 use crate::sql::{Statement, Tx, values};
 
 /// Obstacles that a statement finds by the bucket's id. `BUCKET` stands for its name.
@@ -211,6 +212,12 @@ async fn bucket_obstacles(tx: &mut Tx<'_>, bucket: &Bucket, to: AccountId) -> Re
         (
             bucket_setting(tx, id, ACL).await?.is_some(),
             "it has an ACL of its present owner: run `aws s3api put-bucket-acl --bucket BUCKET --acl private`",
+        ),
+        (
+            // The account's other buckets with history would refuse uploads too.
+            would_exceed_quota_of(tx, id, to).await?,
+            "with its history, the new account's histories would exceed that account's byte quota: raise the quota, \
+             or run `holdfast admin history set BUCKET --max-size SIZE`",
         ),
     ];
     let mut found = Vec::from_iter(checks.iter().filter(|it| it.0).map(|it| it.1));

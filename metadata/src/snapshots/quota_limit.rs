@@ -14,9 +14,12 @@
 //! compares the flags with this rule at each step, so a command that changes a quota does not have
 //! to notify the worker.
 
+use holdfast_identity::AccountId;
+
 use super::histories::HistoryRow;
 use crate::buckets::mode::HistoryMode;
 use crate::error::Result;
+use crate::model::BucketId;
 use crate::sql::{Tx, values};
 
 /// Whether the row `$row` of `histories` has no size limit of its own.
@@ -103,6 +106,27 @@ pub(crate) const HISTORY_LEVELS: &str = concat!(
     is_subject_to_quota!(),
     " ORDER BY 1, 2"
 );
+
+/// Returns whether a bucket's history would count against the byte quota of `account`, and exceed
+/// it together with the histories that the account has.
+pub(crate) async fn would_exceed_quota_of(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    account: AccountId,
+) -> Result<bool> {
+    let sql = concat!(
+        "SELECT 1 FROM histories AS added, accounts WHERE added.bucket_id = $1 AND added.kept_bytes > 0 AND ",
+        has_no_size_limit!("added"),
+        " AND accounts.account_id = $2 AND accounts.quota_bytes < added.kept_bytes + \
+         (SELECT COALESCE(SUM(counted.kept_bytes), 0) FROM histories AS counted \
+         JOIN buckets AS owned ON owned.bucket_id = counted.bucket_id \
+         WHERE COALESCE(owned.owner_id, '100000000001') = $2 AND ",
+        has_no_size_limit!("counted"),
+        ")"
+    );
+    let account = account.to_string();
+    tx.exists(sql, values![bucket.0, &account]).await
+}
 
 /// Returns the mode that follows from the history's own size limit, or else from the quotas.
 pub(super) async fn required_mode(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<HistoryMode> {

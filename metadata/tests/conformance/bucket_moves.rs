@@ -11,7 +11,7 @@ use holdfast_macros::boxed;
 use holdfast_metadata::command::PutObject;
 use holdfast_metadata::identity::{AUDIT_LOG_SETTING, BucketAccessChange, IamChange};
 use holdfast_metadata::model::{Bucket, Encryption, KmsEncryption, Quota, Usage};
-use holdfast_metadata::snapshots::BaseDenies;
+use holdfast_metadata::snapshots::{BaseDenies, HistorySettings};
 use holdfast_metadata::{MetadataError, StatementHook};
 use tokio::sync::Semaphore;
 
@@ -25,6 +25,7 @@ super::on_both! {
     a_moved_bucket_takes_its_totals_and_refuses_the_old_owners_writes,
     each_obstacle_refuses_the_move,
     an_unfinished_upgrade_or_import_refuses_the_move,
+    history_beyond_the_new_accounts_quota_refuses_the_move,
     replication_and_event_rules_refuse_the_move,
     an_acl_a_kms_default_or_a_backup_refuses_the_move,
     restores_forks_and_past_objects_refuse_the_move,
@@ -141,6 +142,36 @@ async fn an_unfinished_upgrade_or_import_refuses_the_move(world: World) {
     start_mirror(&world).await;
     assert_obstacles(&world, "b", &["being imported", "its import mirrors"]).await;
     stop_import(&world).await;
+    assert_obstacles(&world, "b", &[]).await;
+}
+
+async fn history_beyond_the_new_accounts_quota_refuses_the_move(world: World) {
+    let metadata = &world.metadata;
+    let (_, to) = prepare(&world).await;
+    let other = world.bucket("other").await;
+    world.put("other", "k", 10, "e").await;
+    for name in ["b", "other"] {
+        take(metadata, name, "v1").await;
+        world.delete(name, "k").await;
+    }
+    settle(&world).await;
+    let quota = |bytes| Quota {
+        bytes: Some(bytes),
+        objects: None,
+    };
+    metadata.set_account_quota(to, quota(19)).await.unwrap();
+    metadata.move_bucket(&other, to).await.unwrap();
+    assert_obstacles(&world, "b", &["histories would exceed"]).await;
+
+    metadata.set_account_quota(to, quota(20)).await.unwrap();
+    assert_obstacles(&world, "b", &[]).await;
+
+    metadata.set_account_quota(to, quota(19)).await.unwrap();
+    let own_limit = HistorySettings {
+        max_bytes: Some(100),
+        ..HistorySettings::default()
+    };
+    metadata.set_history("b", own_limit, None).await.unwrap();
     assert_obstacles(&world, "b", &[]).await;
 }
 
