@@ -14,7 +14,7 @@ use crate::cluster::upgrade;
 use crate::error::{MetadataError, Result};
 use crate::identity::reads::account_id;
 use crate::identity::{AccessRefusal, writes};
-use crate::links::RoutePlan;
+use crate::links::{Link, RoutePlan, registry};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Row, Tx, values};
 
@@ -23,8 +23,8 @@ use crate::sql::{Row, Tx, values};
 pub enum GrantKind {
     /// A webhook, which several accounts may share.
     Webhook,
-    /// A remote bucket of a link. Only one account can replicate to it, so that no account
-    /// overwrites the replicas of another.
+    /// A remote bucket of a link. Only one account can replicate to it, through any link with that
+    /// address, so that no account overwrites the replicas of another.
     Link,
 }
 
@@ -135,13 +135,15 @@ async fn add(tx: &mut Tx<'_>, kind: GrantKind, target: &str, grant: &Grant) -> R
     writes::require_account(tx, grant.account).await?;
     if kind == GrantKind::Link {
         refuse_if_granted_to_another(tx, target, remote_bucket, grant.account).await?;
-        let mut users = users(tx, kind, target, remote_bucket).await?;
-        users.retain(|it| it.0 != grant.account);
-        if !users.is_empty() {
-            return Err(MetadataError::conflict(format!(
-                "another account replicates to {target}/{remote_bucket}, from {}: grant another remote bucket",
-                bucket_list(&users)
-            )));
+        for link in links_with_address_of(tx, target).await? {
+            let mut users = users(tx, kind, &link, remote_bucket).await?;
+            users.retain(|it| it.0 != grant.account);
+            if !users.is_empty() {
+                return Err(MetadataError::conflict(format!(
+                    "another account replicates to {link}/{remote_bucket}, from {}: grant another remote bucket",
+                    bucket_list(&users)
+                )));
+            }
         }
     }
     let sql = "INSERT INTO account_grants (kind, target, remote_bucket, account_id) \
@@ -194,14 +196,27 @@ async fn refuse_if_granted_to_another(
     remote_bucket: &str,
     account: AccountId,
 ) -> Result<()> {
-    let grants = account_grants(tx, GrantKind::Link, link).await?;
     let is_other = |it: &Grant| it.remote_bucket == remote_bucket && it.account != account;
-    if grants.iter().any(is_other) {
-        return Err(MetadataError::conflict(format!(
-            "{link}/{remote_bucket} is granted to another account: choose another remote bucket, or withdraw that grant"
-        )));
+    for name in links_with_address_of(tx, link).await? {
+        let grants = account_grants(tx, GrantKind::Link, &name).await?;
+        if grants.iter().any(is_other) {
+            // A team can get this error, so it does not name the other link.
+            return Err(MetadataError::conflict(format!(
+                "{link}/{remote_bucket} is granted to another account, through this link or one with the same address: \
+                 choose another remote bucket, or withdraw that grant"
+            )));
+        }
     }
     Ok(())
+}
+
+/// Returns the names of the links that reach the same service as `link`, including its own.
+async fn links_with_address_of(tx: &mut Tx<'_>, link: &str) -> Result<Vec<String>> {
+    let address = |it: &Link| it.settings.url.trim_end_matches('/').to_ascii_lowercase();
+    let mut links = registry::links(tx, None).await?;
+    let own = links.iter().find(|it| it.name == link).map(address);
+    links.retain(|it| Some(address(it)) == own);
+    Ok(links.into_iter().map(|it| it.name).collect())
 }
 
 /// Locks the row of the webhook or link until the transaction ends. Returns whether it exists.

@@ -113,6 +113,10 @@ def test_a_team_uses_only_its_grants_and_a_restore_revives_none(serve, receiver,
         assert "granted to another account" in refused(store, f"link grant offsite {name} audio")
         new_bucket(store, "first")
         assert "granted to another account" in refusal(replicate, store.s3, "first", copy)[1]
+        store.admin(f"link add twin --url {serve.s3_url} --allow-loopback --remote-access-key {ROOT_KEY[0]} --remote-secret-file secret")
+        assert "granted to another account" in refused(store, f"link grant twin {name} audio")
+        assert "granted to another account" in refusal(replicate, store.s3, "first", f"twin/{name}")[1]
+        store.admin("link remove twin")
 
         notify(video, "video", "jobs")
         replicate(video, "video", copy)
