@@ -15,6 +15,8 @@ PROXY = """defaults
   option forwardfor
 listen s3
   bind 127.0.0.1:{s3}
+  # As docs/edge.md says. Without it, the request after a refused upload is taken for that upload's body.
+  option httpclose
   server a 127.0.0.1:{gateways[0][0]}
   server b 127.0.0.1:{gateways[1][0]}
 listen console
