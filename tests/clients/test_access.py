@@ -135,7 +135,8 @@ def test_7_a_website_serves_its_index(shell):
 
 
 def test_8_another_account_reads_a_shared_bucket(holdfast, s3, shell, tmp_path):
-    dave = holdfast.client("s3", key_in(shell(RECIPES[8])))
+    daves_key = key_in(shell(RECIPES[8]))
+    dave = holdfast.client("s3", daves_key)
     account = json.loads((tmp_path / "lab.json").read_text())
     lab = holdfast.client("s3", (account["access_key"], account["secret_key"]))
     s3.put_object(Bucket="datasets", Key="a", Body=b"a")
@@ -146,6 +147,14 @@ def test_8_another_account_reads_a_shared_bucket(holdfast, s3, shell, tmp_path):
     lab.create_bucket(Bucket="results")
     assert [one["Name"] for one in dave.list_buckets()["Buckets"]] == ["results"]
     assert error_of(s3.list_objects_v2, Bucket="results") == DENIED
+
+    def run_with(key, words):
+        return shell(f"unset HOLDFAST_ACCESS_KEY HOLDFAST_SECRET_KEY; AWS_ACCESS_KEY_ID={key[0]} AWS_SECRET_ACCESS_KEY={key[1]} holdfast {words}")
+
+    run_with((account["access_key"], account["secret_key"]), "history keep s3://results 30d")
+    lab.put_object(Bucket="results", Key="run", Body=b"run")
+    assert "written" in run_with(daves_key, "history show s3://results/run")
+    assert run_with(daves_key, f"admin usage --s3 {holdfast.endpoint} --csv").startswith("account_id,")
 
 
 def test_9_a_deny_binds_the_root_key_which_can_remove_it(s3, shell):
