@@ -24,7 +24,7 @@ from playwright.sync_api import expect, sync_playwright
 
 OUTPUT = ROOT / "target/screenshots"
 FOR_README = {"degraded-topology-light": "console-topology"}
-DESKTOP = {"width": 1280, "height": 900}
+DESKTOP = {"width": 1360, "height": 900}
 LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "narrow": ("light", {"width": 390, "height": 800})}
 PAGES = {name: {} for name in ["overview", "buckets", "shares", "usage", "storage", "topology", "replication", "links", "work",
                               "access", "explain"]}
@@ -193,7 +193,8 @@ def shoot_teams():
         shoot_move(operator.sign_in())
         shoot_personal_keys(member.sign_in_through(provider, provider_id, "ann"))
         shoot_links(member, guest)
-        assert [problem for tab in tabs for problem in tab.problems] == []
+        problems = [problem for tab in tabs for problem in tab.problems]
+        assert not problems, json.dumps(problems)
 
 
 def main():

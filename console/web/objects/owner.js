@@ -86,15 +86,18 @@ function chooseAccount(bucket) {
 function confirmMove({ bucket, counted, from, to, policy, effects, obstacles }) {
   const list = (lines) => h("ul", lines.map((it) => h("li", prose(it))));
   if (obstacles.length) return inform(`${bucket} can't be moved now`, list(obstacles));
-  const account = (it) =>
-    `${it.name} (${it.id}): ${size(it.counted_objects, it.counted_bytes)}; quota: ${quota(it.quota)}`;
+  const account = (it) => [
+    h("div", h("strong", it.name), ` (${it.id})`),
+    h("div", `Stores ${size(it.counted_objects, it.counted_bytes)}`),
+    h("div", `Quota: ${quota(it.quota)}`),
+  ];
   ask({
     title: `Move ${bucket} to account ${to.name}?`,
     text: [
       facts(
         ["Bucket", size(counted.count, counted.bytes)],
-        ["From", account(from)],
-        ["To", account(to)],
+        ["From account", account(from)],
+        ["To account", account(to)],
         ["Bucket policy", policy ? h("pre.preview", policy) : "none"],
       ),
       list(effects),
