@@ -119,7 +119,8 @@ async fn withdraw(tx: &mut Tx<'_>, kind: GrantKind, target: &str, grant: &Grant)
         return Ok(());
     }
     Err(MetadataError::conflict(format!(
-        "account {name} uses its grant of {} {target} in the rules of {}: remove those rules first",
+        "account {name} uses its grant of {} {target} in the rules of {}: remove those rules first. \
+         If a bucket's policy denies that, delete the policy with a root key of that account",
         kind.word(),
         bucket_list(&users)
     )))

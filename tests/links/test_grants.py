@@ -134,10 +134,16 @@ def test_a_team_uses_only_its_grants_and_a_restore_revives_none(serve, receiver,
 
         store.backup()
         withdrawals = ["webhook withdraw jobs video", f"link withdraw offsite {name} video"]
+        video.put_bucket_policy(Bucket="video", Policy=json.dumps({"Version": "2012-10-17", "Statement": {
+            "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::video"}}))
         for words in withdrawals:
             assert "in the rules of bucket video" in refused(store, words)
-        notify(video, "video")
-        video.delete_bucket_replication(Bucket="video")
+        # The operator needs no help from the team.
+        key = json.loads(store.admin("--json iam --account video key create --root --expires 1h"))
+        operator = store.client("s3", (key["access_key"], key["secret_key"]))
+        operator.delete_bucket_policy(Bucket="video")
+        notify(operator, "video")
+        operator.delete_bucket_replication(Bucket="video")
         for words in withdrawals:
             assert "no account has a grant" in store.admin(words)
 
