@@ -85,7 +85,7 @@ export function showNewKey({ access_key, secret_key, session_token }) {
       ["Endpoint", copyable(session.s3_url, "the endpoint")],
     ),
     !session.is_s3_url_configured &&
-      h("small.muted", "If clients reach S3 at another address, set ", h("code", "--public-url"), "."),
+      h("small.muted", "If clients reach S3 at another address, the operator sets ", h("code", "--public-url"), "."),
     clientSetup({ access_key, secret_key, session_token }),
   );
   reload();

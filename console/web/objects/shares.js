@@ -86,7 +86,7 @@ function expiry({ expires_ms }) {
 
 function showLink(link, isShortened) {
   const isLocal = /^https?:\/\/(localhost|127\.|\[::1\])/.test(link.url);
-  const setting = ["Set ", h("code", "--public-url"), " to the address at which others reach S3."];
+  const setting = ["The operator sets ", h("code", "--public-url"), " to the address at which others reach S3."];
   inform(
     "Your link",
     copyable(link.url, "the link"),
@@ -141,7 +141,7 @@ export async function sharesPage({ after }) {
         : "The valid links that were made with your access key. They outlive your session.",
     ),
     shares.length
-      ? table([["Object or folder", placeLink, "main"], ["Allows", allows, "wide"], ["Expires", expiry, "wide"], [
+      ? table([["Object or folder", placeLink, "main"], ["Allows", allows], ["Expires", expiry, "wide"], [
         "",
         actions,
         "end",

@@ -117,6 +117,8 @@ function add(file) {
       });
       withStorage((it) => it.removeItem(key));
       [status.textContent, bar.value] = ["Sent", 1];
+      // The server wrote this figure before the file was sent.
+      document.querySelector("#space")?.remove();
     } catch (error) {
       [status.role, status.textContent, retry.hidden] = ["alert", error.message, false];
     }

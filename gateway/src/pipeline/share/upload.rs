@@ -39,7 +39,8 @@ const SCRIPT: &str = concat!(
 impl Visit<'_> {
     pub(super) fn upload_page(&self) -> Response<ResponseBody> {
         let content = format!(
-            "{}<label data-link=\"{}\">Choose files, or drop them here. This link takes up to {} more.\
+            "{}<label data-link=\"{}\">Choose files, or drop them here. \
+             <span id=\"space\">This link takes up to {} more.</span>\
              <input type=\"file\" multiple></label><ul></ul>\
              <p><small>If a transfer is interrupted, choose the same file again in this browser, and it continues.</small></p>\
              <noscript>This page needs JavaScript.</noscript>",
