@@ -176,6 +176,9 @@ policies = ["read-write"]
     with pytest.raises(AssertionError, match="max_session must be from 1 to 12 hours"):
         apply(text.replace('"2h"', '"24h"'))
     assert len(apply(text)) == 3 and apply(text) == []
+    (store.folder / "cluster.toml").write_text(text.replace('"30d"', '"7d"'))
+    planned = store.admin("apply cluster.toml --dry-run")
+    assert "key_lifetime_seconds" in planned and "/staff" not in planned
     assert apply(text.replace("acme/app", "acme/web").replace('["holdfast"]', '["sts"]')) == [
         f"set OpenID Connect provider {provider.url}/realms/A", f"set the trust policy of role {name}"]
     assert '"sts"' in store.admin(f"iam oidc-provider show {provider.url}/realms/A")

@@ -5,6 +5,7 @@ use holdfast_admin_api::iam::changes::IamRequest;
 use holdfast_admin_api::iam::entities::EntityView;
 use serde_json::{Value, json};
 
+use super::roles::comparable_provider;
 use crate::apply::plan::Difference;
 use crate::buckets::words;
 
@@ -39,7 +40,13 @@ pub(super) fn of(request: &IamRequest, entity: Option<&EntityView>) -> Vec<Diffe
             found
         }
         IamRequest::PutOidcProvider { settings } => {
-            differing_fields(&json!(entity.map(|it| &it.provider)), &json!(settings))
+            let stored = entity.and_then(|it| it.provider.clone());
+            let mut found = differing_fields(&json!(stored), &json!(settings));
+            // Omit defaults, and policies that are only named in another way.
+            let old = comparable_provider(stored.unwrap_or_default());
+            let new = comparable_provider(settings.as_ref().clone());
+            found.retain(|it| old[&it.setting] != new[&it.setting]);
+            found
         }
         _ => Vec::new(),
     }

@@ -104,13 +104,17 @@ pub(super) fn provider(entry: &ProviderEntry, cluster: &Cluster) -> DesiredEntit
     }
 }
 
-/// Returns a hash of a provider's settings that does not depend on how the groups' policies are
+fn provider_digest(settings: OidcSettings) -> String {
+    digest(&comparable_provider(settings).to_string())
+}
+
+/// Returns a provider's settings in a form that does not depend on how the groups' policies are
 /// named, or on line endings.
-fn provider_digest(mut settings: OidcSettings) -> String {
+pub(super) fn comparable_provider(mut settings: OidcSettings) -> serde_json::Value {
     for policies in settings.groups.values_mut() {
         *policies = policies.iter().map(|it| policy_key(it)).collect();
         policies.sort();
     }
     settings.ca = settings.ca.map(|it| it.split_whitespace().collect());
-    digest(&serde_json::json!(settings).to_string())
+    serde_json::json!(settings)
 }
