@@ -1,9 +1,11 @@
 """The console in Chromium: signing in through a provider, personal keys, and managing roles."""
 
+import contextlib
 import json
 import os
 import re
 import shutil
+import sqlite3
 
 import pytest
 from calls import (
@@ -205,6 +207,77 @@ def test_the_operator_opens_the_console_to_an_accounts_provider(store, bucket, t
     assert error_of(s3.list_buckets) in ["ExpiredToken", "InvalidToken"]
     assert tab.api("GET", f"s3?bucket={bucket}-team")[0] == 403 and tab.api("GET", f"providers?id={provider_id}")[0] == 404
     iam.delete_open_id_connect_provider(OpenIDConnectProviderArn=arn)
+
+
+def test_the_code_of_another_provider_is_not_sent_to_an_accounts_provider(store, name, tab, offered):
+    store.admin(f"iam account create {name}")
+    team = f"iam --account {name} oidc-provider"
+    store.admin(f"{team} set {offered.url} --console-client console --client-secret-file client --group staff=admin --private-network")
+    own = f"{store.console}?provider={json.loads(store.admin(f'--json {team} show {offered.url}'))['id']}"
+    offered.add_user("member", groups=["staff"])
+    sent = []
+    tab.page.on("request", lambda it: it.method == "POST" and it.url.endswith("/api/session") and sent.append(it))
+
+    def return_to(address):
+        """Begins at the account's address, and comes back to `address` with a valid code and state."""
+        def redirect(route):
+            query = route.fetch(max_redirects=0).headers["location"].removeprefix(f"{own}&")
+            route.fulfill(status=302, headers={"location": address + query})
+
+        tab.page.goto("about:blank")
+        tab.page.goto(f"{own}#/shares")
+        tab.click(f"Sign in with 127.0.0.1:{offered.port}")
+        tab.page.get_by_placeholder("sub").fill("member")
+        tab.page.route(re.compile(rf"^{re.escape(offered.url)}/oauth2/authorize"), redirect, times=1)
+        tab.click("Authorize")
+
+    other = json.loads(store.admin(f"--json iam oidc-provider show {offered.url}"))["id"]
+    for address in [f"{store.console}?", f"{store.console}?provider={other}&", f"{own}&iss=https://other.example&"]:
+        return_to(address)
+        expect(tab.main).to_contain_text("came from another provider")
+        assert sent == []
+    return_to(f"{own}&iss={offered.url}/&")
+    expect(tab.page.locator(".who")).to_contain_text(f"Account {name}")
+
+    # A provider that is created again has another address, and none of the old one's people.
+    s3 = client(store, "s3", new_key(tab))
+    store.admin(f"{team} delete {offered.url}")
+    store.admin(f"{team} set {offered.url} --console-client console --group staff=admin --private-network")
+    assert error_of(s3.list_buckets) == "InvalidToken" and tab.api("GET", "session")[0] == 401
+    assert tab.api("GET", f"providers?id={own.partition('=')[2]}")[0] == 404
+    store.admin(f"{team} delete {offered.url}")
+
+
+@contextlib.contextmanager
+def unfinished_upgrade(store):
+    with contextlib.closing(sqlite3.connect(store.folder / "data/metadata/holdfast.db", isolation_level=None)) as database:
+        [current] = database.execute("SELECT value FROM meta WHERE name = 'oldest_binary'")
+        update = "UPDATE meta SET value = ? WHERE name = 'oldest_binary'"
+        database.execute(update, ["0.23.0"])
+        try:
+            yield
+        finally:
+            database.execute(update, current)
+
+
+def test_during_an_upgrade_nothing_outlasts_a_sign_in(store, bucket, tab, offered):
+    offered.add_user("early", groups=["editors"])
+    sign_in(tab, offered, "early")
+    expect(tab.main).to_contain_text("Share links")
+    store.admin(f"iam account create {bucket}")
+    console = f"oidc-provider set {offered.url} --console-client console --group editors=read-write"
+    with unfinished_upgrade(store):
+        status, text = tab.api("POST", "keys", {"description": "early"})
+        assert status == 400 and "once the upgrade" in text
+        for words in [f"{console} --key-lifetime 30d", f"--account {bucket} {console}",
+                      f"--account {bucket} oidc-provider set {offered.url} --audience a --private-network"]:
+            with pytest.raises(AssertionError, match="once the upgrade"):
+                store.admin(f"iam {words}")
+        link = json.loads(tab.api("POST", "shares", {"bucket": bucket, "key": "a", "seconds": 600})[1])["url"]
+    assert fetch(link)[2] == b"content"
+    tab.click("Sign out")
+    expect(tab.main).to_contain_text("Sign in to Holdfast")
+    assert fetch(link)[0] >= 400
 
 
 def test_a_signed_in_person_can_delete_a_folder(store, bucket, tab, offered):
