@@ -100,8 +100,7 @@ impl Console {
         if user.token.is_none() {
             return Ok(user.clone());
         }
-        // A link reveals the token, which must not reveal the sign-in's secret.
-        let seed = hash(&["share links", &user.secret]);
+        let seed = signer_seed(user);
         // No policy is evaluated, and the audit log records the link instead.
         let connection = Connection {
             source: None,
@@ -119,8 +118,24 @@ impl Console {
         signer.ok_or_else(session_ended)
     }
 
+    /// Returns the user that signed a link with `key`, if that is `user` or this sign-in's signer.
+    pub(crate) async fn known_signer(&self, user: &User, key: Option<&str>) -> Reply<Option<User>> {
+        let Some(key) = key.filter(|it| *it != user.access_key()) else {
+            return Ok(Some(user.clone()));
+        };
+        let seed = signer_seed(user);
+        let signer = self.user(key, Some(&seed), user.client).await?;
+        // A permanent key loads with any seed.
+        Ok(signer.filter(|it| it.token.is_some()))
+    }
+
     fn iam_as(&self, user: &User, connection: Connection) -> holdfast_iam::Session {
         let identity = Arc::clone(&user.key.identity);
         self.parts.iam.session(identity, connection)
     }
+}
+
+/// A link reveals the signer's token, which must not reveal the sign-in's secret.
+fn signer_seed(user: &User) -> String {
+    hash(&["share links", &user.secret])
 }

@@ -156,10 +156,12 @@ impl Console {
             .share_links(&user.key.identity, after.as_deref());
         let mut page = page.await?;
         for link in &mut page.shares {
-            let signer = link.share.access_key.as_deref();
-            let is_own = signer.is_none_or(|it| it == user.access_key());
-            if is_own && link.share.kind == ShareKind::Object {
-                link.url = Some(self.presign(user, link)?);
+            if link.share.kind != ShareKind::Object {
+                continue;
+            }
+            let key = link.share.access_key.as_deref();
+            if let Some(signer) = self.known_signer(user, key).await? {
+                link.url = Some(self.presign(&signer, link)?);
             }
         }
         Ok(json(&page))

@@ -68,6 +68,7 @@ def test_a_person_gets_the_policies_of_their_groups_and_their_links_outlast_the_
     assert tab.api("GET", "admin/v1/status")[0] == 403
     link = json.loads(tab.api("POST", "shares", {"bucket": bucket, "key": "a", "seconds": 600})[1])["url"]
     assert fetch(link)[2] == b"content"
+    assert [it["url"] for it in json.loads(tab.api("GET", "shares")[1])["shares"]] == [link]
     tab.click("Sign out")
     expect(tab.main).to_contain_text("Sign in to Holdfast")
     assert tab.api("GET", target)[0] == 401 and fetch(link)[2] == b"content"
@@ -121,7 +122,7 @@ def test_a_personal_key_outlasts_the_sign_in_within_the_bound_and_creates_no_key
     key = lines["access_key_id"], lines["secret_access_key"], lines["session_token"]
     tab.click("Done")
     for _ in range(3):
-        assert tab.api("POST", "shares", {"bucket": bucket, "key": "a", "seconds": 600})[0] == 200
+        assert tab.api("POST", "shares", {"bucket": bucket, "key": "a", "seconds": 86_400})[0] == 200
     assert sorted(hours_of("personal key")) == [12, 720] and hours_of("signer of share links") == [720]
 
     # The key has all rights in S3, and none that lead to other credentials.
@@ -155,6 +156,8 @@ def test_a_personal_key_outlasts_the_sign_in_within_the_bound_and_creates_no_key
     # A lower bound shortens what exists, and a higher one brings nothing back.
     set_lifetime("2h")
     assert set(hours_of("personal key") + hours_of("signer of share links")) == {2}
+    [signer] = [it for it in sessions(store, "boss") if it["kind"] == "signer of share links"]
+    assert {it["expires_ms"] for it in json.loads(tab.api("GET", "shares")[1])["shares"]} == {signer["expires_ms"]}
     assert s3.get_object(Bucket=bucket, Key="b")["Body"].read() == b"mine"
     set_lifetime("0")
     assert "turned off" in tab.api("POST", "keys", {"description": "refused"})[1]

@@ -82,13 +82,15 @@ impl Metadata {
         let next = (records.len() > PAGE_SIZE).then(|| records[PAGE_SIZE - 1].id.clone());
         let mut shares = Vec::new();
         for record in records.into_iter().take(PAGE_SIZE) {
-            let link = link_of(record)?;
-            let key = link.share.access_key.as_deref();
-            if key.is_none_or(|it| it == caller.access_key_id)
-                || self.request_context(key, None).await?.caller.is_some()
-            {
-                shares.push(link);
+            let mut link = link_of(record)?;
+            if let Some(key) = link.share.access_key.as_deref() {
+                let Some(maker) = self.request_context(Some(key), None).await?.caller else {
+                    continue;
+                };
+                // The key may have been shortened since the link was made.
+                link.expires_ms = link.expires_ms.min(maker.expires_ms.unwrap_or(u64::MAX));
             }
+            shares.push(link);
         }
         shares.sort_by_key(|it| Reverse(it.share.created_ms));
         Ok(SharePage { shares, next })
