@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_identity::{Account, AccountId, Identity, UserKind};
+use holdfast_metadata::model::Origin;
 use holdfast_metadata::usage::{Consumer, TrafficCounts};
 use holdfast_model::usage::start_of_day;
 use parking_lot::RwLock;
@@ -61,6 +62,8 @@ struct CallerName<'a> {
     guest_account: Option<AccountId>,
     kind: &'static str,
     name: &'a str,
+    /// Set for a signed-in person.
+    subject: Option<&'a str>,
     access_key: &'a str,
 }
 
@@ -155,6 +158,10 @@ impl<'a> CallerName<'a> {
                 Some(UserKind::Federated { .. }) => "federated-user/",
             },
             name: caller.user.as_ref().map_or("", |it| &it.name),
+            subject: match caller.user.as_ref().map(|it| &it.kind) {
+                Some(UserKind::Federated { subject, .. }) => Some(subject.as_str()),
+                _ => None,
+            },
             access_key: access_key.unwrap_or_default(),
         }
     }
@@ -169,7 +176,9 @@ impl<'a> CallerName<'a> {
     fn consumer(self, account: &Account, bucket: &str) -> Consumer {
         let arn = self.guest_account.map(|id| format!("arn:aws:iam::{id}:"));
         let mut user = arn.unwrap_or_default() + self.kind;
-        let name = self.name.chars().filter(|it| !it.is_control());
+        let person = self.subject.map(|it| Origin::person_name(self.name, it));
+        let name = person.as_deref().unwrap_or(self.name);
+        let name = name.chars().filter(|it| !it.is_control());
         user.extend(name.take(MAX_NAME_CHARS));
         Consumer {
             account: account.id,

@@ -49,12 +49,25 @@ impl Origin {
             None => format!("root key {}", sender.permanent_key().unwrap_or_default()),
             Some((UserKind::Iam, name)) => name.clone(),
             Some((UserKind::Role { session_name }, role)) => format!("{role}/{session_name}"),
-            Some((UserKind::Federated { provider, .. }, name)) => format!("{name} ({provider})"),
+            Some((UserKind::Federated { provider, subject }, name)) => {
+                format!("{} ({provider})", Self::person_name(name, subject))
+            }
         };
         Arc::new(Author {
             account: sender.map(|it| it.account.id.to_string()),
             name: sender.map_or_else(|| "anonymous".to_owned(), name),
         })
+    }
+
+    /// Names a signed-in person in histories and usage, in at most 128 characters. People can often
+    /// edit their `name`, so the subject follows it, and a long name is shortened first.
+    pub fn person_name(name: &str, subject: &str) -> String {
+        if name == subject {
+            return format!("{subject:.128}");
+        }
+        let suffix = format!(" [{subject:.112}]");
+        let room = 128 - suffix.chars().count();
+        format!("{name:.room$}{suffix}")
     }
 
     /// Returns the change log entry for `event` with this origin.
@@ -72,4 +85,19 @@ pub(crate) struct Logged<'o> {
     pub(crate) event: ChangeEvent,
     /// The request that caused the write, if there was one.
     pub(crate) origin: Option<&'o Origin>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Origin;
+
+    #[test]
+    fn a_person_is_named_with_their_subject_within_the_bound() {
+        assert_eq!(Origin::person_name("boss", "boss"), "boss");
+        assert_eq!(Origin::person_name("boss", "mal"), "boss [mal]");
+        let subject = "s".repeat(100);
+        let named = Origin::person_name(&"é".repeat(64), &subject);
+        assert_eq!(named, format!("{} [{subject}]", "é".repeat(25)));
+        assert_eq!(Origin::person_name(&subject, &"s".repeat(255)).len(), 128);
+    }
 }
