@@ -11,10 +11,12 @@ import pytest
 from calls import (
     audit_text,
     client,
+    deny,
     error_of,
     events,
     everywhere,
     key_of,
+    policy,
     refusal,
     role_arn,
 )
@@ -22,6 +24,7 @@ from issuers import KeyServer
 from lab import fetch, wait
 from lab.browser import Tab, launch
 from playwright.sync_api import expect, sync_playwright
+from test_later_denies import outcome, replicate
 
 
 @pytest.fixture(scope="module")
@@ -330,3 +333,37 @@ def test_an_administrator_manages_providers_roles_and_sessions(store, name, tab,
     tab.click(f"Revoke {session[0]}")
     store.shell(tab.confirm())
     assert error_of(s3.list_buckets) != "AccessDenied"
+
+
+def test_later_denies_hold_back_the_rule_of_a_person_whom_usage_names_by_subject(store, bucket, tab, offered):
+    def set_groups(groups):
+        store.admin(f"iam oidc-provider set {offered.url} --console-client console --client-secret-file client {groups}")
+
+    def copied(number):
+        return [it for it in ["secret", "group", "other"] if outcome(store, bucket, f"{it}/{number}") == "COMPLETED"]
+
+    offered.add_user("mal", preferred_username="boss", groups=["admins"])
+    sign_in(tab, offered, "mal")
+    expect(tab.main).to_contain_text("Share links")
+    s3 = client(store, "s3", new_key(tab))
+    replicate(store, s3, bucket)
+    saved = s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
+    with unfinished_upgrade(store), pytest.raises(s3.exceptions.ClientError, match="once the upgrade"):
+        s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=saved)
+    wait("the person's usage", lambda: "federated-user/boss [mal]" in store.admin("usage --by user --csv"), 90)
+
+    person = client(store, "sts", new_key(tab)).get_caller_identity()["Arn"]
+    only_person = deny("s3:GetObject", f"arn:aws:s3:::{bucket}/secret/*", ArnEquals={"aws:PrincipalArn": person})
+    store.s3.put_bucket_policy(Bucket=bucket, Policy=policy(only_person | {"Principal": "*"}))
+    for name in ["group", "other"]:
+        (store.folder / "deny.json").write_text(policy(deny("s3:GetObject", f"arn:aws:s3:::{bucket}/{name}/*")))
+        store.admin(f"iam policy create {bucket}-{name} deny.json")
+    others = f"--group others={bucket}-other"
+    set_groups(f"--group admins={bucket}-group {others}")
+    assert copied(1) == ["other"]
+    set_groups(others)
+    assert copied(2) == ["other"]
+    store.admin(f"iam oidc-provider delete {offered.url}")
+    set_groups("--group admins=admin")
+    assert copied(3) == ["other"]
+    store.s3.delete_bucket_replication(Bucket=bucket)

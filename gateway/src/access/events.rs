@@ -12,7 +12,6 @@ use holdfast_s3::error::S3Error;
 
 use super::check::{Check, refusal};
 use super::needs::LIST_BUCKET;
-use super::rules::author_of;
 use crate::request::Request;
 
 /// Returns the rule's author, or refuses the rule if a Deny applies to listing its keys. As at AWS,
@@ -22,6 +21,7 @@ use crate::request::Request;
 /// once, so a client must send the existing rules along with its own.
 pub(crate) fn authorize_events(
     request: &Request,
+    author: RuleAuthor,
     bucket: &BucketContext,
     rule: &NotificationRule,
     stored: &[NotificationRule],
@@ -36,7 +36,7 @@ pub(crate) fn authorize_events(
     listing.decide(&request.principal, |decision| {
         if !decision.is_explicit_deny() || request.identity().is_some_and(Identity::is_cluster_root)
         {
-            return Ok(Some(author_of(request)));
+            return Ok(Some(author));
         }
         if let Some(same) = stored.iter().find(|it| it.repeats(rule)) {
             return Ok(same.author.clone());

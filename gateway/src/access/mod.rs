@@ -56,7 +56,9 @@ pub(crate) use self::kms::{KeyUse, authorize_key_use, has_key_rights_by_object};
 pub use self::needs::action_of;
 pub use self::passed_denies::{BypassedDenies, deny_passed_by_fork, passed_denies};
 pub use self::past::lost_protection;
-pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, as_destination, authorize_destination};
+pub(crate) use self::rules::{
+    EXEMPT_COPIES, RouteRights, as_destination, author_of, authorize_destination,
+};
 pub(crate) use self::stored::{authorize_inherited, authorize_renamed, authorize_staged};
 
 /// The result of authorizing a request's head, with the checks that remain.

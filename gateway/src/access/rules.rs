@@ -5,7 +5,7 @@
 //! are unknown. The check assumes the worst: a Deny that depends on such a value applies, and an
 //! Allow that depends on one does not.
 //!
-//! A rule's author is the user, role or account that saves it. A route is the set of a bucket's
+//! A rule's author is the principal that saves it. A route is the set of a bucket's
 //! rules for one destination, which is in this store or at a link (a registered external S3
 //! service).
 
@@ -15,14 +15,16 @@ use holdfast_identity::{
     AccountId, Conditions, Decision, Identity, Lookup, ObjectAccess, Principal, Query, UserKind,
     arn, evaluate, evaluate_prefix,
 };
-use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::links::{LinkRule, RoutePlan, RuleAuthor};
+use holdfast_metadata::Metadata;
+use holdfast_metadata::identity::{BucketContext, SessionRights};
+use holdfast_metadata::links::{LinkRule, Person, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::BucketLock;
 use holdfast_s3::error::{ErrorCode, S3Error};
 
 use super::caller_account_owns;
 use super::check::{Check, refusal};
 use crate::audit::Trail;
+use crate::ops::metadata_failure;
 use crate::request::Request;
 
 pub(crate) const EXEMPT_COPIES: &str = r#"To exempt replication from a Deny, add the condition "Bool": {"holdfast:ServerCopy": "false"} to it."#;
@@ -91,11 +93,7 @@ pub(super) struct RuleAction<'a> {
 
 impl<'a> RouteRights<'a> {
     /// Refuses rules that would do more than the caller may.
-    pub(crate) fn authorize(
-        mut self,
-        request: &Request,
-        trail: &Trail,
-    ) -> Result<RuleAuthor, S3Error> {
+    pub(crate) fn authorize(mut self, request: &Request, trail: &Trail) -> Result<(), S3Error> {
         let is_root = request.identity().is_some_and(Identity::is_unlimited_root);
         // A policy can exempt the server's own copies from a Deny. Only root gets that exemption
         // here, or a user could bypass the Deny by saving a rule.
@@ -127,7 +125,7 @@ impl<'a> RouteRights<'a> {
                 Err(refusal(message, format!("{action} on {resource} is denied: {reason}")))
             })?;
         }
-        Ok(author_of(request))
+        Ok(())
     }
 
     pub(super) fn actions(&self) -> impl Iterator<Item = RuleAction<'a>> {
@@ -220,13 +218,40 @@ impl<'a> RouteRights<'a> {
     }
 }
 
-pub(super) fn author_of(request: &Request) -> RuleAuthor {
-    let user = request.identity().and_then(|it| it.user.as_ref());
-    match user.map(|it| (&it.kind, it.id.clone())) {
-        Some((UserKind::Iam, id)) => RuleAuthor::User(id),
-        Some((UserKind::Role { .. }, id)) => RuleAuthor::Role(id),
-        Some((UserKind::Federated { .. }, _)) | None => RuleAuthor::Account,
+/// Returns the caller as the author of a rule.
+pub(crate) async fn author_of(
+    request: &Request,
+    metadata: &Metadata,
+) -> Result<RuleAuthor, S3Error> {
+    let Some(Identity {
+        user: Some(user),
+        access_key_id,
+        ..
+    }) = request.identity()
+    else {
+        return Ok(RuleAuthor::Account);
+    };
+    let subject = match &user.kind {
+        UserKind::Iam => return Ok(RuleAuthor::User(user.id.clone())),
+        UserKind::Role { .. } => return Ok(RuleAuthor::Role(user.id.clone())),
+        UserKind::Federated { subject, .. } => subject.clone(),
+    };
+    if !metadata.is_upgraded().await.map_err(metadata_failure)? {
+        return Err(S3Error::invalid_request(
+            "A signed-in person can save rules once the upgrade of the store is finished. Until then, use the key of a user or role.",
+        ));
     }
+    let session = metadata.session(access_key_id).await;
+    let rights = session.map_err(metadata_failure)?.map(|it| it.rights);
+    let Some(SessionRights::Groups { groups, .. }) = rights else {
+        let message = "Your session has ended. Sign in again.";
+        return Err(S3Error::message(ErrorCode::AccessDenied, message));
+    };
+    Ok(RuleAuthor::Person(Box::new(Person {
+        provider_id: user.id.clone(),
+        subject,
+        groups,
+    })))
 }
 
 /// Returns the ARN pattern of an account's KMS keys. Key names begin with the account's id, except

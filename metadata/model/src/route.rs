@@ -83,16 +83,28 @@ impl LinkRule {
 }
 
 /// The caller whose permissions a replication or notification rule was checked against.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleAuthor {
-    /// The account itself. This is recorded for a root key, and for a federated user, who has no
-    /// lasting identity because its permissions end with the session.
+    /// A root key of the account. Release 0.23.0 also recorded this for a signed-in person.
     Account,
     /// The user with this id.
     User(String),
     /// A session of the role with this id.
     Role(String),
+    /// A person who signed in through a provider. Release 0.23.0 can't read this.
+    Person(Box<Person>),
+}
+
+/// A person who signed in through an OpenID Connect provider, and saved a rule.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Person {
+    /// The provider's id.
+    pub provider_id: String,
+    /// The claim `sub`.
+    pub subject: String,
+    /// The person's groups when they signed in.
+    pub groups: Vec<String>,
 }
 
 /// A bucket's rules for one destination.
@@ -162,7 +174,7 @@ impl RoutePlan {
         // A user's or role's permissions were checked only for the filter's tag values. Skip an
         // object that also has such a tag in another letter case with another value, because a Deny
         // on that value might forbid the author to read it.
-        let has_iam_author = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
+        let has_iam_author = !matches!(self.author, None | Some(RuleAuthor::Account));
         self.enabled_rules().filter(move |it| {
             it.selects(key, tags) && !(has_iam_author && it.is_contradicted_by(tags))
         })

@@ -1,13 +1,13 @@
-//! The current rights of the user or role that saved a replication or notification rule.
+//! The current rights of the user, role or person that saved a replication or notification rule.
 //!
 //! A rule does not replicate or announce the object keys that a Deny policy hides from its author.
 //! Deleting the author must not expose those keys. But the IAM API requires all of an author's
 //! policies to be removed before the deletion, so the Denies are gone by then. Each removal of a
 //! policy therefore first saves the author's Deny policies in the buckets of its rules, in the
 //! setting `former_author:ID`. The saved policies apply while the author has no policy, and after
-//! it is deleted.
+//! it is deleted. The Denies of signed-in people are saved under the id of their provider.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_identity::{
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::context::parsed::ParsedPolicies;
 use super::reads::{self, AccountBy};
-use super::{BucketContext, IamRole, IamUser};
+use super::{BucketContext, IamEntity as _, IamRole, IamUser, OidcProvider};
 use crate::buckets;
 use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
@@ -123,6 +123,9 @@ struct FormerAuthor {
     detail: String,
     /// The names and documents of the author's current and removed policies that had a Deny.
     policies: Vec<(String, String)>,
+    /// For a provider: each group with the ARN of each policy that it has or had.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    groups: BTreeSet<(String, String)>,
 }
 
 /// The prefix of the names of the settings that store former authors.
@@ -141,8 +144,8 @@ pub(super) enum Removal {
     Principal,
 }
 
-/// Saves the Deny policies of the user or role with the id `holder`, or of the members of that
-/// group, if they are the author of a rule.
+/// Saves the Deny policies of the user, role or provider with the id `holder`, or of the members of
+/// that group, if they are the author of a rule.
 pub(super) async fn save_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal) -> Result<()> {
     let sql = "WITH authors AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
                UNION ALL SELECT user_id FROM iam_members WHERE group_id = $1), \
@@ -175,6 +178,7 @@ async fn save_denies_in_bucket(
             policies.push((row.text(0)?, row.text(1)?));
         }
     }
+    let mut groups = BTreeSet::new();
     // Keep the Denies that were saved earlier, with one exception. If the author is deleted while
     // it has policies, those earlier Denies were not in force, and the deletion must not revive
     // them.
@@ -182,16 +186,24 @@ async fn save_denies_in_bucket(
         && let Some(earlier) = former_author(tx, bucket, id).await?
     {
         policies.extend(earlier.policies);
+        groups = earlier.groups;
     }
     policies.sort();
     policies.dedup();
-    let sql = "SELECT detail FROM iam_entities WHERE entity_id = $1";
+    let sql = "SELECT detail, kind FROM iam_entities WHERE entity_id = $1";
     let Some(row) = tx.fetch_one(sql, values![id]).await? else {
         return Ok(());
     };
+    if row.str(1)? == OidcProvider::KIND {
+        let provider: OidcProvider = row.json(0)?;
+        for (group, arns) in provider.settings.groups {
+            groups.extend(arns.into_iter().map(|it| (group.clone(), it)));
+        }
+    }
     let former_author = json(&FormerAuthor {
         detail: row.text(0)?,
         policies,
+        groups,
     })?;
     let sql = "INSERT INTO bucket_settings (bucket_id, name, value) SELECT bucket_id, $2, $3 FROM buckets \
                WHERE bucket_id = $1 ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
@@ -234,16 +246,35 @@ pub(crate) async fn identity(
         RuleAuthor::Account => return Ok(None),
         RuleAuthor::User(id) => (id, query::user_identity(tx, id, parsed).await?),
         RuleAuthor::Role(id) => (id, query::role_identity(tx, id, parsed).await?),
+        RuleAuthor::Person(person) => (
+            &person.provider_id,
+            query::person_identity(tx, person, parsed).await?,
+        ),
     };
     if current.as_ref().is_some_and(|it| !it.policies.is_empty()) {
         return Ok(current);
     }
-    let Some(FormerAuthor { detail, policies }) = former_author(tx, bucket, id).await? else {
+    let Some(FormerAuthor {
+        detail,
+        mut policies,
+        groups,
+    }) = former_author(tx, bucket, id).await?
+    else {
         return Ok(current);
     };
     let record = match author {
         RuleAuthor::Role(_) => {
             serde_json::from_str(&detail).map(|it: IamRole| (it.account, it.user("*")))
+        }
+        RuleAuthor::Person(person) => {
+            policies.retain(|(name, _)| {
+                groups
+                    .iter()
+                    .any(|(group, policy)| policy == name && person.groups.contains(group))
+            });
+            let subject = &person.subject;
+            serde_json::from_str(&detail)
+                .map(|it: OidcProvider| (it.account, it.user(subject, subject)))
         }
         _ => serde_json::from_str(&detail).map(|it: IamUser| (it.account, it.user())),
     };

@@ -56,7 +56,10 @@ pub(crate) async fn replace_version(tx: &mut Tx<'_>, expected: Option<&IamVersio
 }
 
 async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result<()> {
+    // A provider's earlier Denies stay when it is deleted, because some of its people may have lost
+    // all their policies before.
     if let IamChange::Detach { holder_id: id, .. }
+    | IamChange::DeleteProvider(id)
     | IamChange::DeleteInlinePolicy { holder_id: id, .. }
     | IamChange::RemoveMember { user_id: id, .. }
     | IamChange::DeleteGroup(id) = change
@@ -315,6 +318,7 @@ impl<'e> EntityRow<'e> {
 /// policies are loaded with each request of the provider's sessions, and can't be deleted.
 async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
     let id = &provider.id;
+    rule_authors::save_denies(tx, id, Removal::Policies).await?;
     let row = EntityRow::new(provider, id, provider.account, &provider.name, "/")?;
     row.put(tx).await?;
     tx.execute(

@@ -20,5 +20,5 @@ mod starts;
 pub(crate) mod status;
 
 pub use differences::{Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject};
-pub use holdfast_model::route::{Destination, LinkRule, RoutePlan, RuleAuthor};
+pub use holdfast_model::route::{Destination, LinkRule, Person, RoutePlan, RuleAuthor};
 pub use model::{Comparison, Conflict, Link, LinkSettings, QueuedKey, Receipt, Route, RouteStatus};

@@ -101,7 +101,7 @@ pub(super) struct MetadataLog {
     consumer: String,
     /// A cache of the access rights of the rules' authors. It is cleared for each page of changes,
     /// so that a new Deny applies to every later change.
-    rights: Mutex<HashMap<(BucketId, String), Option<Rights>>>,
+    rights: Mutex<HashMap<(BucketId, RuleAuthor), Option<Rights>>>,
 }
 
 /// A rule's author, and its bucket unless that has been deleted.
@@ -172,10 +172,10 @@ impl Log for MetadataLog {
         bucket_name: &str,
         change: &Change,
     ) -> Result<Option<String>, MetadataError> {
-        let (RuleAuthor::User(id) | RuleAuthor::Role(id)) = author else {
+        if *author == RuleAuthor::Account {
             return Ok(None);
-        };
-        let id = (change.bucket, id.clone());
+        }
+        let id = (change.bucket, author.clone());
         if !self.rights.lock().contains_key(&id) {
             let rights = self.read_rights(change.bucket, author, bucket_name).await?;
             self.rights.lock().insert(id.clone(), rights);

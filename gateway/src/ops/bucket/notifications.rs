@@ -77,7 +77,8 @@ impl Handler {
         let stored = self.metadata.notifications(bucket.bucket.id).await;
         let stored = stored.map_err(|e| Target::bucket(name).error(e))?;
         for rule in rules {
-            rule.author = access::authorize_events(&self.request, &bucket, rule, &stored)?;
+            let author = access::author_of(&self.request, &self.metadata).await?;
+            rule.author = access::authorize_events(&self.request, author, &bucket, rule, &stored)?;
             rule.owner_id = Some(bucket.access.owner.canonical_id.clone());
         }
         Ok(())

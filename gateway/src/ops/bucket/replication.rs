@@ -105,16 +105,17 @@ impl Handler {
         };
         let stored = self.metadata.routes(Some(source.bucket.id)).await;
         let stored = stored.map_err(|e| Target::bucket(name).error(e))?;
+        let author = access::author_of(&self.request, &self.metadata).await?;
         if stored
             .iter()
             .any(|it| it.plan.author.is_none() && plan.repeats(&it.plan))
         {
             // The request succeeds either way, so the audit log must not show a refusal.
-            return Ok(rights.authorize(&self.request, &Trail::default()).ok());
+            let checked = rights.authorize(&self.request, &Trail::default());
+            return Ok(checked.is_ok().then_some(author));
         }
-        rights
-            .authorize(&self.request, &self.request.trail)
-            .map(Some)
+        rights.authorize(&self.request, &self.request.trail)?;
+        Ok(Some(author))
     }
 
     /// Validates a route's destination, and returns the bucket if it is in this store.

@@ -55,7 +55,7 @@ impl Metadata {
         run_query!(self.reader(Lookup), query::user_identity(user_id, parsed))
     }
 
-    /// Returns the user or role that saved a replication or notification rule of `bucket`, with its
+    /// Returns the principal that saved a replication or notification rule of `bucket`, with its
     /// current policies. If it has no policies any more, or was deleted, its former Deny statements
     /// are used. Returns `None` if the account itself saved the rule, or if an older release
     /// deleted the author without keeping those statements.

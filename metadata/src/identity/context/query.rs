@@ -33,6 +33,7 @@ use crate::identity::{
     AccountRecord, BucketContext, Caller, CallerSecret, Context, Generation, IamGroup, IamRole,
     IamUser, OidcProvider, SESSION_KEY_PREFIX, SessionRecord, SessionRights, SessionSource,
 };
+use crate::links::Person;
 use crate::snapshots::base_denies;
 use crate::sql::{Row, Tx, values};
 
@@ -100,10 +101,10 @@ const BY_SESSION: &str = context!(
     " UNION ALL SELECT 'session', session, NULL, NULL, NULL, NULL FROM caller"
 );
 
-const BY_USER_OR_ROLE: &str = context!(
+const BY_ENTITY: &str = context!(
     "SELECT CAST('' AS TEXT) AS secret_key, CAST(NULL AS TEXT) AS sealed_secret, CAST(NULL AS TEXT) AS root_fingerprint, \
      CAST(NULL AS TEXT) AS key_limit, account_id, entity_id AS user_id, \
-     CAST(NULL AS BIGINT) AS expires_ms FROM iam_entities WHERE entity_id = $1 AND kind IN ('user', 'role')"
+     CAST(NULL AS BIGINT) AS expires_ms FROM iam_entities WHERE entity_id = $1 AND kind IN ('user', 'role', 'oidc-provider')"
 );
 
 /// A root key of the first account whose secret is $1.
@@ -162,7 +163,7 @@ pub(crate) async fn user_identity(
     user_id: &str,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
-    let parts = Parts::fetch(tx, BY_USER_OR_ROLE, Some(user_id), None).await?;
+    let parts = Parts::fetch(tx, BY_ENTITY, Some(user_id), None).await?;
     Ok(parts
         .caller("", parsed, &Secrets::default())?
         .map(|caller| Arc::unwrap_or_clone(caller.identity)))
@@ -174,7 +175,7 @@ pub(crate) async fn role_identity(
     role_id: &str,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
-    let parts = Parts::fetch(tx, BY_USER_OR_ROLE, Some(role_id), None).await?;
+    let parts = Parts::fetch(tx, BY_ENTITY, Some(role_id), None).await?;
     let (Some(key), Some(account)) = (&parts.key, &parts.account) else {
         return Ok(None);
     };
@@ -183,6 +184,25 @@ pub(crate) async fn role_identity(
     let user = key.json::<IamRole>(3)?.user("*");
     Ok(Some(Identity {
         policies: parts.policies(&user, parsed)?,
+        user: Some(user),
+        ..Identity::root(read_account(account)?, "")
+    }))
+}
+
+/// The identity of a person, with the policies that the provider now gives to their groups.
+pub(crate) async fn person_identity(
+    tx: &mut Tx<'_>,
+    person: &Person,
+    parsed: &ParsedPolicies,
+) -> Result<Option<Identity>> {
+    let parts = Parts::fetch(tx, BY_ENTITY, Some(&person.provider_id), None).await?;
+    let (Some(key), Some(account)) = (&parts.key, &parts.account) else {
+        return Ok(None);
+    };
+    let provider: OidcProvider = key.json(3)?;
+    let user = provider.user(&person.subject, &person.subject);
+    Ok(Some(Identity {
+        policies: parts.group_policies(&provider, &person.groups, &user, parsed)?,
         user: Some(user),
         ..Identity::root(read_account(account)?, "")
     }))
@@ -358,12 +378,7 @@ impl Parts {
             ) => {
                 let provider: OidcProvider = key.json(3)?;
                 let user = provider.user(subject, name);
-                let mapped = groups
-                    .iter()
-                    .filter_map(|it| provider.settings.groups.get(it));
-                let arns: BTreeSet<_> = mapped.flatten().collect();
-                identity.policies = self.policies(&user, parsed)?;
-                identity.policies.retain(|it| arns.contains(&it.source));
+                identity.policies = self.group_policies(&provider, groups, &user, parsed)?;
                 if session.personal.is_some() {
                     let source = "the rule that a personal key is only for S3".to_owned();
                     let document = parsed.get(ONLY_S3, PolicyKind::Identity, &source);
@@ -384,6 +399,23 @@ impl Parts {
         }
         identity.user = Some(user);
         Ok(())
+    }
+
+    /// Returns the policies that `provider` gives to a person in `groups`.
+    fn group_policies(
+        &self,
+        provider: &OidcProvider,
+        groups: &[String],
+        user: &User,
+        parsed: &ParsedPolicies,
+    ) -> Result<Vec<GrantedPolicy>> {
+        let mapped = groups
+            .iter()
+            .filter_map(|it| provider.settings.groups.get(it));
+        let arns: BTreeSet<_> = mapped.flatten().collect();
+        let mut policies = self.policies(user, parsed)?;
+        policies.retain(|it| arns.contains(&it.source));
+        Ok(policies)
     }
 
     /// Returns a user's policies, sorted by source so that explanations do not depend on the query
