@@ -176,11 +176,13 @@ def test_the_generated_authority_renews_certificates_and_can_be_replaced(namespa
     shutil.copy(gateway.volume("prepare-tmp") / "certs/authority-key.pem", namespace.folder / "holdfast-certs")
     _, _, intermediate, update = manual("Replace the authority").splitlines()
     namespace.run("bash", "-ec", intermediate)
+    old_authority = authority.read_text().strip()
     for step in ["begin", "switch", "finish"]:
         namespace.run("bash", "-euo", "pipefail", "-c", f"holdfast admin certs replace {step}; {update}")
         site.refresh()
         await_certificates(lambda pod: pod.volume("peers"))
-    assert authority.read_text().count("BEGIN CERTIFICATE") == 1 and root.splitlines()[2] not in authority.read_text()
+    assert authority.read_text().count("BEGIN CERTIFICATE") == old_authority.count("BEGIN CERTIFICATE") == 1
+    assert old_authority not in authority.read_text()
     site.stop("holdfast-node-b-0", "holdfast-gateway-0")
     site.start()
     assert_stored(site.s3(), "first")
