@@ -31,7 +31,7 @@ pytestmark = needs_own_server
 STORES = [RELEASED / f"store-{it}.tar.xz" for it in ["1a8ea65", "07bf9d8", "c434d29", "8f9f6edb", "6f863fe8", "ba11d88e"]]
 BETWEEN_RELEASES = pytest.mark.parametrize("unpacked", sorted(set(RELEASED.glob("store-*.tar.xz")) - set(STORES)),
                                            indirect=True, ids=lambda packed: packed.name)
-SCHEMA_24 = pytest.mark.parametrize("unpacked", [RELEASED / "store-SCHEMA24.tar.xz"], indirect=True, ids=["schema 24"])
+SCHEMA_24 = pytest.mark.parametrize("unpacked", [RELEASED / "store-a94300c9.tar.xz"], indirect=True, ids=["schema 24"])
 # The halves of its drives were served apart, by a release whose starts could not tell which was newer.
 FORKED = [RELEASED / "forked-1a8ea65.tar.xz"]
 
