@@ -1,33 +1,17 @@
-//! Handlers that grant an account a webhook, or one remote bucket of a link, and withdraw such
-//! grants. They need all rights, because a grant decides where an account's keys and objects can go.
+//! Grants an account a webhook, or one remote bucket of a link, and withdraws such grants. Both
+//! need all rights, because a grant decides where an account's keys and objects can go.
 
-use holdfast_admin_api::api;
 use holdfast_admin_api::grants::{GrantChange, GrantView, GrantsView};
 use holdfast_metadata::grants::{Grant, GrantKind};
 use holdfast_model::bucket_name::is_remote_name;
 
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
-use crate::http::route::{Call, Reply, handlers};
+use crate::http::route::Reply;
 use crate::iam::account_limits;
-use crate::links::registry;
-use crate::state::Admin;
 
-handlers!(Admin: change_webhook, change_link);
-
-async fn change_webhook(admin: &Admin, call: &Call<api::ChangeWebhookGrants>) -> Reply<GrantsView> {
-    call.audit_body();
-    let name = admin.webhook(&call.params.webhook).await?.name;
-    change(admin, GrantKind::Webhook, &name, call.body()?).await
-}
-
-async fn change_link(admin: &Admin, call: &Call<api::ChangeLinkGrants>) -> Reply<GrantsView> {
-    call.audit_body();
-    let name = registry::require(admin, &call.params.name).await?.name;
-    change(admin, GrantKind::Link, &name, call.body()?).await
-}
-
-async fn change(
+/// Withdraws and adds grants of the webhook or link with this name.
+pub(crate) async fn change(
     catalog: &Catalog,
     kind: GrantKind,
     name: &str,

@@ -8,6 +8,7 @@ pub(crate) mod dead_letters;
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DeletedView;
+use holdfast_admin_api::grants::GrantsView;
 use holdfast_admin_api::links::registry::SecretComparisonView;
 use holdfast_admin_api::webhooks::{
     CreateWebhook, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView, webhook_arn,
@@ -25,7 +26,7 @@ use crate::http::route::{Call, Reply, deleted, handlers};
 use crate::maintenance::workers::lease_holder;
 use crate::state::Admin;
 
-handlers!(Admin: list, create, update, compare_token, show, delete, test);
+handlers!(Admin: list, create, update, compare_token, show, change_grants, delete, test);
 
 async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView> {
     let mut webhooks = Vec::new();
@@ -119,6 +120,12 @@ async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatu
             .await?,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
     })
+}
+
+async fn change_grants(admin: &Admin, call: &Call<api::ChangeWebhookGrants>) -> Reply<GrantsView> {
+    call.audit_body();
+    let name = admin.webhook(&call.params.webhook).await?.name;
+    grants::change(admin, GrantKind::Webhook, &name, call.body()?).await
 }
 
 async fn delete(admin: &Admin, call: &Call<api::DeleteWebhook>) -> Reply<DeletedView> {

@@ -60,7 +60,6 @@ const ON_ADMIN: &[&[Binding<Admin>]] = &[
     crate::maintenance::backups::HANDLERS,
     crate::maintenance::clock::HANDLERS,
     crate::storage::drives::HANDLERS,
-    crate::grants::HANDLERS,
     crate::links::imports::HANDLERS,
     crate::links::registry::HANDLERS,
     crate::links::release::HANDLERS,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DoneView;
+use holdfast_admin_api::grants::GrantsView;
 use holdfast_admin_api::links::registry::{
     DEFAULT_PARALLEL, DEFAULT_REGION, LinkFields, LinkView, LinksView, SecretComparisonView,
 };
@@ -24,7 +25,7 @@ const MAX_PARALLEL: usize = 256;
 /// Minimum rate of each transfer in bytes per second. Stores close slower connections as stalled.
 const MIN_RATE_PER_KEY: u64 = 8 << 10;
 
-handlers!(Admin: list, add, update, compare_secret, remove);
+handlers!(Admin: list, add, update, compare_secret, change_grants, remove);
 
 async fn link_view(admin: &Admin, name: String, settings: LinkSettings) -> Reply<LinkView> {
     Ok(LinkView {
@@ -197,6 +198,12 @@ async fn store(
         .await?;
     tracing::info!(link = name, url = settings.url, "stored a link");
     link_view(admin, name.to_owned(), settings).await
+}
+
+async fn change_grants(admin: &Admin, call: &Call<api::ChangeLinkGrants>) -> Reply<GrantsView> {
+    call.audit_body();
+    let name = require(admin, &call.params.name).await?.name;
+    grants::change(admin, GrantKind::Link, &name, call.body()?).await
 }
 
 async fn remove(admin: &Admin, call: &Call<api::RemoveLink>) -> Reply<DoneView> {
