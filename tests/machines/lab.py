@@ -291,3 +291,5 @@ class Lab:
     def print_logs(self):
         for name in self.containers:
             print(f"--- {name}\n{self.attempt('sudo journalctl -n 40 -u holdfast -u holdfast-*', on=name).stdout}")
+            # During an outage, Holdfast's own lines crowd out those of the database.
+            print(f"--- {name}, Patroni\n{self.attempt('sudo journalctl -n 40 -u holdfast-patroni', on=name).stdout}")
