@@ -281,13 +281,13 @@ def test_its_share_links_last_as_long_as_its_database(unpacked, back_then):
     assert status == 200
     part = f"<Part><PartNumber>1</PartNumber><ETag>{headers['etag']}</ETag><ChecksumCRC32>{checksum}</ChecksumCRC32></Part>"
     assert fetch(file, "POST", f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode(), {"Content-Type": "text/plain"})[0] == 200
-    [key] = [it for it in store.keys("shared") if it.startswith("in/")]
-    assert store.read("shared", key) == b"late"
+    [key] = [it.text for it in ElementTree.fromstring(store.send("GET", "/shared?prefix=in%2F")).findall("{*}Contents/{*}Key")]
+    assert store.send("GET", f"/shared/{key}") == b"late"
     assert store.stop() == 0
 
     lose_database(unpacked / "data")
     store = Served(BINARY, unpacked / "data", back_then)
-    assert store.read("shared", key) == b"late"
+    assert store.send("GET", f"/shared/{key}") == b"late"
     assert [fetch(store.s3_url + it)[0] for it in paths.values()] == [403, 403]
     assert store.stop() == 0
 
