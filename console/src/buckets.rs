@@ -40,7 +40,7 @@ struct BucketView {
     created: Option<String>,
     /// The same time in an administrator's list.
     created_ms: Option<u64>,
-    /// Whether it is known to belong to another account.
+    /// Whether the bucket is known to belong to another account.
     is_foreign: bool,
 }
 

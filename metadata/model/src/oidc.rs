@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The default key lifetime equals the length of a sign-in. So unless the operator raises it, nobody
-/// keeps access for longer than a sign-in gives it.
+/// The default key lifetime equals the length of a sign-in, so that by default personal keys and
+/// share links don't extend a person's access.
 const DEFAULT_KEY_LIFETIME_SECONDS: u32 = 12 * 3600;
 
 /// The longest key lifetime.

@@ -10,7 +10,7 @@ pub const SHARE_SEGMENT: &str = "_share";
 /// The longest life of a folder link or an upload link.
 pub const MAX_SHARE_DAYS: u64 = 90;
 
-/// What a link lets its recipient do.
+/// The access that a link gives its recipient.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShareKind {
@@ -27,7 +27,7 @@ pub enum ShareKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Share {
-    /// What the recipient can do.
+    /// The access that the link gives.
     pub kind: ShareKind,
     /// The bucket.
     pub bucket: String,
@@ -58,7 +58,7 @@ pub struct Share {
 pub struct ShareLink {
     /// Names the link in lists and logs. It gives no access.
     pub id: String,
-    /// What it covers.
+    /// The link's target and limits.
     #[serde(flatten)]
     pub share: Share,
     /// When it expires.
