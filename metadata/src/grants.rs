@@ -135,22 +135,48 @@ async fn add(tx: &mut Tx<'_>, kind: GrantKind, target: &str, grant: &Grant) -> R
     }
     writes::require_account(tx, grant.account).await?;
     if kind == GrantKind::Link {
-        refuse_if_granted_to_another(tx, target, remote_bucket, grant.account).await?;
-        for link in links_with_address_of(tx, target).await? {
-            let mut users = users(tx, kind, &link, remote_bucket).await?;
-            users.retain(|it| it.0 != grant.account);
-            if !users.is_empty() {
-                return Err(MetadataError::conflict(format!(
-                    "another account replicates to {link}/{remote_bucket}, from {}: grant another remote bucket",
-                    bucket_list(&users)
-                )));
-            }
-        }
+        refuse_if_shared(tx, target, grant).await?;
     }
     let sql = "INSERT INTO account_grants (kind, target, remote_bucket, account_id) \
                VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
     let row = values![kind.word(), target, remote_bucket, &id];
     tx.execute(sql, row).await.map(drop)
+}
+
+/// Refuses the grant of a remote bucket that another account has or uses, through any link with the
+/// address of `target`.
+async fn refuse_if_shared(tx: &mut Tx<'_>, target: &str, grant: &Grant) -> Result<()> {
+    let remote_bucket = &grant.remote_bucket;
+    refuse_if_granted_to_another(tx, target, remote_bucket, grant.account).await?;
+    for link in links_with_address_of(tx, target).await? {
+        let mut users = users(tx, GrantKind::Link, &link, remote_bucket).await?;
+        users.retain(|it| it.0 != grant.account);
+        if !users.is_empty() {
+            return Err(MetadataError::conflict(format!(
+                "another account replicates to {link}/{remote_bucket}, from {}: grant another remote bucket",
+                bucket_list(&users)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the new address of `link` if two accounts would share a remote bucket there. The caller
+/// has replaced `meta.iam_version`, and has saved the address.
+pub(crate) async fn check_new_address(tx: &mut Tx<'_>, link: &str) -> Result<()> {
+    let names = links_with_address_of(tx, link).await?;
+    if names.len() == 1 {
+        return Ok(());
+    }
+    for name in &names {
+        lock(tx, GrantKind::Link, name).await?;
+    }
+    for name in &names {
+        for grant in account_grants(tx, GrantKind::Link, name).await? {
+            refuse_if_shared(tx, name, &grant).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the owner and name of each bucket whose rules name the webhook or the remote bucket.

@@ -116,6 +116,9 @@ def test_a_team_uses_only_its_grants_and_a_restore_revives_none(serve, receiver,
         store.admin(f"link add twin --url {serve.s3_url} --allow-loopback --remote-access-key {ROOT_KEY[0]} --remote-secret-file secret")
         assert "granted to another account" in refused(store, f"link grant twin {name} audio")
         assert "granted to another account" in refusal(replicate, store.s3, "first", f"twin/{name}")[1]
+        store.admin(f"link update twin --url {serve.s3_url.replace('127.0.0.1', 'localhost')}")
+        store.admin(f"link grant twin {name} audio")
+        assert "granted to another account" in refused(store, f"link update twin --url {serve.s3_url}")
         store.admin("link remove twin")
 
         notify(video, "video", "jobs")

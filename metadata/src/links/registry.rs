@@ -108,15 +108,14 @@ pub(crate) async fn put_link(
     let master = secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
         MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
     })?;
+    writes::replace_version(tx, None).await?;
     master_keys::commands::lock_unretired_key(tx, master.id().as_str()).await?;
     // If the address changes, the new service may lack the objects that the old one acknowledged.
     // So compare all keys again for each route (a bucket's replication to another bucket) that uses
     // this link.
-    if links(tx, Some(&name))
-        .await?
-        .iter()
-        .any(|it| it.settings.url != settings.url)
-    {
+    let existing = links(tx, Some(&name)).await?;
+    let has_moved = existing.iter().any(|it| it.settings.url != settings.url);
+    if has_moved {
         hold(tx, &name).await?;
         for route in routes::routes(tx, None).await? {
             if route.plan.destination.link.as_ref() == Some(&name) && !route.plan.is_mirror() {
@@ -128,8 +127,11 @@ pub(crate) async fn put_link(
     let sql = "INSERT INTO links (name, detail, sealed_secret) VALUES ($1, $2, $3) \
                ON CONFLICT (name) DO UPDATE SET detail = $2, sealed_secret = $3";
     tx.execute(sql, values![&name, &json(&settings)?, &sealed])
-        .await
-        .map(drop)
+        .await?;
+    if has_moved {
+        grants::check_new_address(tx, &name).await?;
+    }
+    Ok(())
 }
 
 /// Removes a link with its grants, unless a bucket uses it.
