@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The default key lifetime equals the length of a sign-in, so that by default personal keys and
 /// share links don't extend a person's access.
-const DEFAULT_KEY_LIFETIME_SECONDS: u32 = 12 * 3600;
+pub const DEFAULT_KEY_LIFETIME_SECONDS: u32 = 12 * 3600;
 
 /// The longest key lifetime.
 pub const MAX_KEY_LIFETIME_SECONDS: u32 = 365 * 24 * 3600;
@@ -52,17 +52,4 @@ pub struct OidcSettings {
     /// providers of the first account don't need this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub private_network: bool,
-}
-
-impl OidcSettings {
-    /// Returns the key lifetime in force, which is 0 if the console does not use the provider.
-    pub fn key_lifetime_ms(&self) -> u64 {
-        let seconds = self
-            .key_lifetime_seconds
-            .unwrap_or(DEFAULT_KEY_LIFETIME_SECONDS);
-        match self.console_client {
-            Some(_) => u64::from(seconds) * 1000,
-            None => 0,
-        }
-    }
 }

@@ -96,7 +96,7 @@ pub enum RuleAuthor {
     Person(Box<Person>),
 }
 
-/// A person who signed in through an OpenID Connect provider, and saved a rule.
+/// A person who signed in through an OpenID Connect provider or a directory, and saved a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Person {
     /// The provider's id.

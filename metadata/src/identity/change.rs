@@ -1,6 +1,7 @@
 //! The changes that [`crate::Metadata::change_iam`] applies.
 
 use holdfast_identity::AccountId;
+use holdfast_model::ldap::BindPassword;
 
 use super::{
     AccountRecord, IamGroup, IamRole, IamUser, InlinePolicy, ManagedPolicy, OidcProvider,
@@ -41,6 +42,13 @@ pub enum IamChange {
     DeleteRole(String),
     /// Creates or updates a provider. The policies of its groups count as attached to it.
     PutProvider(Box<OidcProvider>),
+    /// Encrypts and stores the bind password of a directory.
+    SetBindPassword {
+        /// The directory.
+        provider_id: String,
+        /// The password.
+        password: BindPassword,
+    },
     /// Deletes the provider with this id, with the sessions that its tokens were exchanged for.
     DeleteProvider(String),
     /// Creates or updates a managed policy. Its default version must exist when all changes are

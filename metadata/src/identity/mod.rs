@@ -9,6 +9,7 @@ pub(crate) mod access;
 mod change;
 pub mod console;
 pub(crate) mod context;
+pub(crate) mod directory;
 mod former_names;
 mod methods;
 mod records;
@@ -26,6 +27,7 @@ pub use change::{IamChange, IamVersion};
 pub use console::credentials::ConsoleCredential;
 pub(crate) use context::GENERATION_SQL;
 pub use context::{BucketContext, Caller, CallerSecret, Context, Generation};
+pub use directory::{ChangedAuthor, Directory, DirectoryPerson};
 pub use records::{
     AccountRecord, IamEntity, IamGroup, IamRole, IamUser, InlinePolicy, InstanceProfile,
     KEY_USE_INTERVAL, KeyUse, ManagedPolicy, OidcProvider, OidcSettings, PolicyVersion,

@@ -7,9 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_identity::{Account, AccountId, User, UserKind};
+use holdfast_model::oidc::DEFAULT_KEY_LIFETIME_SECONDS;
 pub use holdfast_model::oidc::OidcSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use super::Directory;
 
 /// An account. Every store has a built-in *first account*, whose principals can administer it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +135,7 @@ impl IamRole {
     }
 }
 
-/// An OpenID Connect provider whose tokens an account accepts.
+/// An OpenID Connect provider whose tokens an account accepts, or the account's LDAP directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OidcProvider {
     /// Its stable id.
@@ -149,9 +152,26 @@ pub struct OidcProvider {
     pub thumbprints: Vec<String>,
     /// The operator's settings.
     pub settings: OidcSettings,
+    /// Set if it is a directory. Of `settings`, only the groups and the key lifetime then apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<Directory>,
 }
 
 impl OidcProvider {
+    /// Returns whether people can sign in to the console through it.
+    pub const fn has_console(&self) -> bool {
+        self.settings.console_client.is_some() || self.directory.is_some()
+    }
+
+    /// Returns the key lifetime in force, which is 0 if the console does not use the provider.
+    pub fn key_lifetime_ms(&self) -> u64 {
+        let seconds = self.settings.key_lifetime_seconds;
+        match self.has_console() {
+            true => u64::from(seconds.unwrap_or(DEFAULT_KEY_LIFETIME_SECONDS)) * 1000,
+            false => 0,
+        }
+    }
+
     /// A person who signed in through it, as policies see them.
     pub fn user(&self, subject: &str, name: &str) -> User {
         User {

@@ -6,6 +6,8 @@
 //! policy therefore first saves the author's Deny policies in the buckets of its rules, in the
 //! setting `former_author:ID`. The saved policies apply while the author has no policy, and after
 //! it is deleted. The Denies of signed-in people are saved under the id of their provider.
+//!
+//! A person who has lost rights in a directory is denied everything, so their rules send nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +20,12 @@ use serde::{Deserialize, Serialize};
 
 use super::context::parsed::ParsedPolicies;
 use super::reads::{self, AccountBy};
-use super::{BucketContext, IamEntity as _, IamRole, IamUser, OidcProvider};
+use super::{BucketContext, IamEntity as _, IamRole, IamUser, OidcProvider, directory};
 use crate::buckets;
 use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::identity::context::query;
-use crate::links::RuleAuthor;
+use crate::links::{Person, RuleAuthor};
 use crate::model::BucketId;
 use crate::sql::{Tx, values};
 
@@ -194,14 +196,18 @@ async fn save_denies_in_bucket(
     let Some(row) = tx.fetch_one(sql, values![id]).await? else {
         return Ok(());
     };
+    let mut detail = row.text(0)?;
     if row.str(1)? == OidcProvider::KIND {
-        let provider: OidcProvider = row.json(0)?;
+        let mut provider: OidcProvider = row.json(0)?;
+        // A copy of the bind password would outlive the directory and the master key's rotation.
+        provider.directory = None;
+        detail = json(&provider)?;
         for (group, arns) in provider.settings.groups {
             groups.extend(arns.into_iter().map(|it| (group.clone(), it)));
         }
     }
     let former_author = json(&FormerAuthor {
-        detail: row.text(0)?,
+        detail,
         policies,
         groups,
     })?;
@@ -237,6 +243,36 @@ fn corrupt(id: &str, error: &serde_json::Error) -> MetadataError {
 /// Returns the rights of a rule's author. Returns `None` if the account itself saved the rule, or
 /// if an older release deleted the author without saving its Denies.
 pub(crate) async fn identity(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    author: &RuleAuthor,
+    parsed: &ParsedPolicies,
+) -> Result<Option<Identity>> {
+    let changed = match author {
+        RuleAuthor::Person(person) => directory::changed_author(tx, person).await?,
+        _ => None,
+    };
+    let Some(directory::ChangedAuthor { saved, groups }) = changed else {
+        return stored_identity(tx, bucket, author, parsed).await;
+    };
+    if let Some(groups) = groups {
+        let author = RuleAuthor::Person(Box::new(Person { groups, ..saved }));
+        return stored_identity(tx, bucket, &author, parsed).await;
+    }
+    let mut identity = stored_identity(tx, bucket, author, parsed).await?;
+    if let Some(identity) = &mut identity {
+        let source =
+            "the rule that a person who has lost rights in the directory sends nothing".to_owned();
+        let document = parsed.get(DENY_ALL, PolicyKind::Identity, &source);
+        identity.policies.push(GrantedPolicy { source, document });
+    }
+    Ok(identity)
+}
+
+const DENY_ALL: &str =
+    r#"{"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}"#;
+
+async fn stored_identity(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     author: &RuleAuthor,

@@ -124,8 +124,11 @@ pub enum SessionRights {
     Groups {
         /// The name to display.
         name: String,
-        /// The person's groups when they signed in.
+        /// The person's groups when they signed in, or when their directory was last checked.
         groups: Vec<String>,
+        /// A session policy, which must allow each request too.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        policy: Option<String>,
     },
 }
 
@@ -135,7 +138,7 @@ pub enum SessionRights {
 pub enum SessionSource {
     /// A permanent access key.
     Key(String),
-    /// A token of an OpenID Connect provider.
+    /// A token of an OpenID Connect provider, or a password of a directory.
     WebIdentity {
         /// The provider's id.
         provider_id: String,
@@ -324,11 +327,17 @@ pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u
     let sql = concat!("DELETE FROM iam_sessions WHERE ", is_selected!());
     let ended = delete_with_descendants(tx, sql, selected).await?;
     if ended > 0 {
-        let sql = "UPDATE meta SET value = $1 WHERE name = 'context_generation'";
-        tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
-            .await?;
+        replace_generation(tx).await?;
     }
     Ok(ended + credentials::revoke(tx, &filter).await?)
+}
+
+/// Makes all gateways drop the rights that they have cached.
+pub(super) async fn replace_generation(tx: &mut Tx<'_>) -> Result<()> {
+    let sql = "UPDATE meta SET value = $1 WHERE name = 'context_generation'";
+    tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
+        .await
+        .map(drop)
 }
 
 /// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't
@@ -402,7 +411,7 @@ pub async fn sessions(
 }
 
 /// Reads `detail` and `ends_ms`. Only the column has the expiry of a session that was shortened.
-fn read(row: &Row) -> Result<SessionRecord> {
+pub(super) fn read(row: &Row) -> Result<SessionRecord> {
     let mut record: SessionRecord = row.json(0)?;
     record.expires_ms = row.number(1)?;
     Ok(record)

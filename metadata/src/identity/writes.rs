@@ -13,8 +13,8 @@ use super::rule_authors::Removal;
 use super::secrets::Secrets;
 use super::{
     AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
-    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, former_names, keys, rule_authors,
-    sessions,
+    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, directory, former_names, keys,
+    rule_authors, sessions,
 };
 use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
@@ -83,6 +83,10 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
             row.put(tx).await
         }
         IamChange::PutProvider(provider) => put_provider(tx, provider).await,
+        IamChange::SetBindPassword {
+            provider_id,
+            password,
+        } => directory::set_password(tx, provider_id, password, secrets).await,
         IamChange::DeleteRole(id) => {
             delete_principal(tx, IamRole::KIND, id).await?;
             sessions::revoke_for_entity(tx, id).await

@@ -130,7 +130,7 @@ fn person_of(session: &SessionRecord) -> Option<String> {
         return None;
     };
     let role = match &session.rights {
-        SessionRights::Groups { .. } => "",
+        SessionRights::Groups { policy: None, .. } => "",
         SessionRights::Role {
             role_id, policies, ..
         } if policies.is_empty() => role_id.as_str(),

@@ -373,12 +373,19 @@ impl Parts {
                 user
             }
             (
-                SessionRights::Groups { name, groups },
+                SessionRights::Groups {
+                    name,
+                    groups,
+                    policy,
+                },
                 SessionSource::WebIdentity { subject, .. },
             ) => {
                 let provider: OidcProvider = key.json(3)?;
                 let user = provider.user(subject, name);
                 identity.policies = self.group_policies(&provider, groups, &user, parsed)?;
+                identity.key_limit = policy.as_ref().map(|text| {
+                    KeyLimit::Policy(parsed.get(text, PolicyKind::Identity, &session.access_key))
+                });
                 if session.personal.is_some() {
                     let source = "the rule that a personal key is only for S3".to_owned();
                     let document = parsed.get(ONLY_S3, PolicyKind::Identity, &source);

@@ -1,7 +1,7 @@
 //! *Personal* sessions, which outlast the console sign-in that created them: a person's keys, and
 //! the session that signs the share links of one sign-in.
 //!
-//! The provider confirms a person only at a sign-in. So a personal session ends at most the
+//! An OpenID Connect provider confirms a person only at a sign-in. So a personal session ends at most the
 //! provider's key lifetime after that sign-in, also if the lifetime is lowered later.
 
 use holdfast_metadata_macros::query;
@@ -55,7 +55,7 @@ pub(super) async fn has_room(
                WHERE session_key = $1";
     let row = tx.fetch_one(sql, values![&personal.sign_in]).await?;
     let provider: OidcProvider = row.ok_or(MetadataError::NotFound("access key"))?.json(0)?;
-    if new.expires_ms > personal.signed_in_ms + provider.settings.key_lifetime_ms() {
+    if new.expires_ms > personal.signed_in_ms + provider.key_lifetime_ms() {
         return Err(MetadataError::IamConflict);
     }
     let existing = personal_sessions(tx, &new.source, personal.links_of()).await?;
@@ -66,7 +66,7 @@ pub(super) async fn has_room(
 pub(in crate::identity) async fn shorten(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
     let sql = "UPDATE iam_sessions SET ends_ms = signed_in_ms + $2 \
                WHERE provider_id = $1 AND ends_ms > signed_in_ms + $2";
-    let lifetime_ms = provider.settings.key_lifetime_ms();
+    let lifetime_ms = provider.key_lifetime_ms();
     tx.execute(sql, values![&provider.id, lifetime_ms])
         .await
         .map(drop)

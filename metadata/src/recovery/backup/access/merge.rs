@@ -250,7 +250,7 @@ impl Merge<'_> {
         }
     }
 
-    /// Gives each OIDC provider its later settings, with only the audiences and group policies that
+    /// Gives each provider its later settings, with only the audiences and group policies that
     /// both states have.
     fn narrow_providers(&mut self) {
         for (id, mut row) in self.restored.rows(ENTITIES).clone() {
@@ -287,13 +287,17 @@ impl Merge<'_> {
                     !lacks_deny && (*arns != json!([]) || old["groups"][group] == *arns)
                 });
             }
-            if settings != *old {
+            let directory = self.grants.rows(ENTITIES)[&id].json("detail")["directory"].clone();
+            if settings != *old || directory["settings"] != detail["directory"]["settings"] {
                 let change = match lacks_deny {
                     true => "has no groups, because one got a policy with a Deny: map them again",
                     false => "keeps its later settings, without later audiences and groups",
                 };
                 self.report_change(&entity_name(self.old, &id[0]), change);
                 detail["settings"] = settings;
+                if !directory.is_null() {
+                    detail["directory"] = directory;
+                }
                 row.set("detail", detail.to_string());
                 self.restored.rows_mut(ENTITIES).insert(id, row);
             }
