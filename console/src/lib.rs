@@ -20,7 +20,6 @@ mod providers;
 mod request;
 mod session;
 mod shares;
-mod sign_in_limit;
 mod user;
 
 use std::net::SocketAddr;
@@ -30,7 +29,7 @@ use axum::body::Body;
 use holdfast_admin::AdminService;
 use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::pipeline::Pipeline;
-use holdfast_iam::Iam;
+use holdfast_iam::{Iam, SignInLimit};
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
@@ -45,7 +44,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::error::{ConsoleError, Reply};
 use self::request::ApiRequest;
-use self::sign_in_limit::SignInLimit;
 
 pub use self::session::sign_in_path;
 pub use holdfast_metadata::identity::console::SIGN_IN_LINK_MINUTES;
@@ -63,7 +61,7 @@ pub struct ConsoleParts {
     pub s3: Arc<Pipeline>,
     /// This process's admin API. It also gets the listener's requests that are not for the console.
     pub admin: Arc<dyn AdminService>,
-    /// Signs people in through OpenID Connect providers.
+    /// Signs people in through OpenID Connect providers and directories.
     pub iam: Iam,
     /// This process's audit log.
     pub audit: AuditLog,

@@ -1,9 +1,10 @@
-//! Sign-in through an OpenID Connect provider.
+//! Sign-in through an OpenID Connect provider or a directory.
 
 use axum::body::Body;
 use holdfast_gateway::iam_api::connection_of;
-use holdfast_iam::IamError;
+use holdfast_iam::ldap::PasswordSignIn;
 use holdfast_iam::oidc::{AuthorizationCode, OidcError};
+use holdfast_iam::{IamError, TemporaryCredentials};
 use holdfast_metadata::identity::console::SESSION_SECONDS;
 use serde::Deserialize;
 
@@ -53,6 +54,34 @@ impl Console {
             .iam
             .finish_sign_in(provider, code, (seed, SESSION_SECONDS), &connection)
             .await?;
+        self.user_of_session(&issued, seed, request).await
+    }
+
+    /// Like [`Self::user_of_provider`], for a name and a password.
+    pub(crate) async fn user_of_directory(
+        &self,
+        (name, password): (&str, &str),
+        seed: &str,
+        request: &ApiRequest,
+    ) -> Reply<User> {
+        let sign_in = PasswordSignIn {
+            name,
+            password,
+            duration_seconds: Some(SESSION_SECONDS),
+            policy: None,
+            random: Some(seed),
+        };
+        let (iam, connection) = (&self.parts.iam, connection_of(&request.head));
+        let issued = iam.sign_in_with_password(sign_in, &connection).await?;
+        self.user_of_session(&issued, seed, request).await
+    }
+
+    async fn user_of_session(
+        &self,
+        issued: &TemporaryCredentials,
+        seed: &str,
+        request: &ApiRequest,
+    ) -> Reply<User> {
         let user = self
             .user(&issued.session.access_key, Some(seed), request.client)
             .await?;
@@ -68,9 +97,8 @@ impl From<IamError> for ConsoleError {
         }
         match error {
             IamError::Metadata(error) => error.into(),
-            IamError::WebIdentity(OidcError::Invalid(_) | OidcError::Expired) => {
-                Self::signed_out(error.to_string())
-            }
+            IamError::WebIdentity(OidcError::Invalid(_) | OidcError::Expired)
+            | IamError::WrongPassword => Self::signed_out(error.to_string()),
             _ => Self::new(error.status(), error.code(), error.to_string()),
         }
     }

@@ -4,8 +4,8 @@
 //! the token's hash, so a copy of the database can't be used to sign in. Each request reloads the
 //! access key, so a session ends when its key becomes invalid.
 //!
-//! A user who signs in through an OpenID Connect provider gets temporary credentials. Their session
-//! token is derived from the cookie, so it is not stored either.
+//! A user who signs in through an OpenID Connect provider or a directory gets temporary
+//! credentials. Their session token is derived from the cookie, so it is not stored either.
 
 use axum::body::Body;
 use holdfast_admin::{AllowedActions, allowed_actions};
@@ -40,6 +40,10 @@ enum SignIn {
     },
     Link {
         token: String,
+    },
+    Directory {
+        name: String,
+        password: String,
     },
     Provider {
         provider: String,
@@ -133,24 +137,33 @@ impl Console {
         let sign_in: SignIn = read_json(body).await?;
         let name = match &sign_in {
             SignIn::Key { access_key, .. } => access_key.trim(),
-            SignIn::Link { .. } | SignIn::Provider { .. } => "",
+            SignIn::Link { .. } | SignIn::Directory { .. } | SignIn::Provider { .. } => "",
         };
         request.trail().claimed_key(name.to_owned());
         let token = new_token();
-        let attempt = self.sign_ins.begin(request.client.address.ip(), name)?;
+        // The IAM service counts the failures of a directory's people, together with those in STS.
+        let attempt = match sign_in {
+            SignIn::Directory { .. } => None,
+            _ => Some(self.sign_ins.begin(request.client.address.ip(), name)?),
+        };
         let user = match &sign_in {
             SignIn::Key { secret_key, .. } => {
                 self.user_with_secret(name, secret_key, request).await
             }
             SignIn::Link { token } => self.user_of_link(token, request).await,
+            SignIn::Directory { name, password } => {
+                self.user_of_directory((name, password), &seed(&token), request)
+                    .await
+            }
             SignIn::Provider { provider, code } => {
                 self.user_of_provider((provider, code), &seed(&token), request)
                     .await
             }
         };
-        if !user
-            .as_ref()
-            .is_err_and(|it| it.status == StatusCode::UNAUTHORIZED)
+        if let Some(attempt) = attempt
+            && !user
+                .as_ref()
+                .is_err_and(|it| it.status == StatusCode::UNAUTHORIZED)
         {
             self.sign_ins.refund(&attempt);
         }

@@ -13,6 +13,11 @@ const PENDING = "holdfast-sign-in";
 const ownProvider = new URLSearchParams(location.search).get("provider");
 const address = location.origin + withQuery(location.pathname, { provider: ownProvider });
 
+/** Stands for a directory in the list of providers. */
+const DIRECTORY = "ldap://";
+
+const isUnencrypted = location.protocol === "http:" && !/^(localhost|127\.|\[::1\])/.test(location.hostname);
+
 /** Resolves with the session: that of a provider or a one-time link, the existing one, or one that the user starts. */
 export async function signIn() {
   const { page, params } = currentRoute();
@@ -51,10 +56,29 @@ async function finishAtProvider(returned) {
   return await api("POST", "session", { body: { ...body, code: returned.get("code") } });
 }
 
-/** A button for each provider. If they fail to load, keys still work. */
-function providerButtons(onerror) {
+/** The form for a directory's name and password. Without HTTPS it does not ask for them. */
+function passwordForm(submit) {
+  if (isUnencrypted) return h("small.warning", "To sign in with your company password, open this page with HTTPS.");
+  const onsubmit = (event) => {
+    const { name, password } = valuesOf(event.target);
+    submit(event, { name: ownProvider ? `${ownProvider}/${name.trim()}` : name, password });
+  };
+  return h(
+    "form.stack",
+    { onsubmit },
+    field({ name: "name", label: "Name", required: true, autocomplete: "username" }),
+    field({ name: "password", label: "Password", required: true, type: "password", autocomplete: "current-password" }),
+    h("button.button.primary", "Sign in with your password"),
+  );
+}
+
+/** A button for each provider, and a form for a directory. If they fail to load, keys still work. */
+function providerChoices(submit, onerror) {
   const box = h("div.stack", { hidden: true });
-  const offer = (provider) => button(`Sign in with ${provider}`, () => goToProvider(provider).catch(onerror));
+  const offer = (provider) =>
+    provider === DIRECTORY
+      ? passwordForm(submit)
+      : button(`Sign in with ${provider}`, () => goToProvider(provider).catch(onerror));
   api("GET", "providers", { query: { id: ownProvider } }).then((all) => {
     fill(box, all.map(offer), h("small.muted", "Or use an access key:")).hidden = all.length === 0;
   }, (error) => ownProvider && onerror(error));
@@ -64,17 +88,15 @@ function providerButtons(onerror) {
 function askForKey(firstError) {
   return new Promise((resolve) => {
     const problem = h("div", firstError && errorNotice(firstError));
-    const onsubmit = (event) => {
+    const onerror = (error) => fill(problem, errorNotice(error));
+    const submit = (event, body) => {
       event.preventDefault();
       fill(problem);
-      api("POST", "session", { body: valuesOf(form) }).then(resolve, (error) => fill(problem, errorNotice(error)));
+      api("POST", "session", { body }).then(resolve, onerror);
     };
-    const isLocal = /^(localhost|127\.|\[::1\])/.test(location.hostname);
     const form = h(
-      "form.card.stack",
-      { onsubmit },
-      h("h1.brand", h("img", { src: "icon.svg", alt: "" }), "Sign in to Holdfast"),
-      providerButtons((error) => fill(problem, errorNotice(error))),
+      "form.stack",
+      { onsubmit: (event) => submit(event, valuesOf(form)) },
       field({ name: "access_key", label: "Access key", required: true, autocomplete: "username" }),
       field({
         name: "secret_key",
@@ -83,13 +105,13 @@ function askForKey(firstError) {
         type: "password",
         autocomplete: "current-password",
       }),
-      problem,
       h("button.button.primary", "Sign in"),
-      location.protocol === "http:" && !isLocal &&
+      isUnencrypted &&
         h("small.warning", "This page does not use HTTPS, so your key is sent unencrypted."),
       h("small.muted", "A new store keeps its first key in ", h("code", "root-key.env"), " in its data folder."),
     );
-    fill(document.body, h("main.sign-in", form));
+    const title = h("h1.brand", h("img", { src: "icon.svg", alt: "" }), "Sign in to Holdfast");
+    fill(document.body, h("main.sign-in", h("div.card.stack", title, problem, providerChoices(submit, onerror), form)));
     form.elements.access_key.focus();
   });
 }

@@ -4,6 +4,7 @@ use holdfast_metadata::MetadataError;
 use http::StatusCode;
 
 use crate::keys::pair::InvalidKey;
+use crate::ldap::DirectoryError;
 use crate::oidc::OidcError;
 
 /// Why an IAM call failed. The message goes to the client and never contains a secret.
@@ -42,6 +43,18 @@ pub enum IamError {
     /// A token of an OpenID Connect provider was not accepted.
     #[error(transparent)]
     WebIdentity(#[from] OidcError),
+    /// A sign-in through a directory failed. The message does not reveal whether the name exists.
+    #[error("The name or the password is wrong, or the account is disabled.")]
+    WrongPassword,
+    /// The client has had too many failed sign-ins.
+    #[error("Too many failed sign-ins. Try again in {minutes} min.")]
+    TooManyAttempts {
+        /// The time until the client may try again.
+        minutes: u64,
+    },
+    /// No server of the directory can be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The metadata store failed or rejected the change.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
@@ -60,7 +73,7 @@ impl IamError {
 
     const fn code_and_status(&self) -> (&'static str, StatusCode) {
         match self {
-            Self::AccessDenied(_) => ("AccessDenied", StatusCode::FORBIDDEN),
+            Self::AccessDenied(_) | Self::WrongPassword => ("AccessDenied", StatusCode::FORBIDDEN),
             Self::NoSuchEntity(_) => ("NoSuchEntity", StatusCode::NOT_FOUND),
             Self::EntityAlreadyExists(_) => ("EntityAlreadyExists", StatusCode::CONFLICT),
             Self::DeleteConflict(_) => ("DeleteConflict", StatusCode::CONFLICT),
@@ -80,7 +93,10 @@ impl IamError {
                 };
                 (code, StatusCode::BAD_REQUEST)
             }
-            Self::Metadata(_) => ("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE),
+            Self::TooManyAttempts { .. } => ("TooManyAttempts", StatusCode::TOO_MANY_REQUESTS),
+            Self::Directory(_) | Self::Metadata(_) => {
+                ("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE)
+            }
         }
     }
 
@@ -90,6 +106,10 @@ impl IamError {
         match self {
             Self::WebIdentity(OidcError::Unreachable(_)) => Some(
                 "The identity provider can't be reached, or its response can't be used. The server's log has the cause."
+                    .to_owned(),
+            ),
+            Self::Directory(_) => Some(
+                "The directory can't be used at the moment. Try again later. `holdfast admin status` shows the cause."
                     .to_owned(),
             ),
             _ => None,

@@ -12,6 +12,7 @@ mod error;
 mod groups;
 mod holders;
 mod keys;
+pub mod ldap;
 pub mod limits;
 pub mod names;
 pub mod oidc;
@@ -22,6 +23,7 @@ mod removal;
 mod rights;
 mod roles;
 mod sessions;
+mod sign_in_limit;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -50,6 +52,7 @@ pub use self::roles::{MAX_SESSION_SECONDS, NewRole, RoleUpdate, account_trust};
 pub use self::sessions::{
     AssumeRole, ListedSession, PersonalKeys, SessionSelector, TemporaryCredentials,
 };
+pub use self::sign_in_limit::{SignInAttempt, SignInLimit};
 use crate::oidc::Issuers;
 
 /// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt
@@ -67,6 +70,7 @@ pub struct Iam {
     root_key: Option<Arc<str>>,
     region: Option<Region>,
     issuers: Arc<Issuers>,
+    sign_ins: Arc<ldap::SignIns>,
     /// Serializes this process's changes, because one of any two concurrent changes would have to
     /// retry.
     change_lock: Arc<tokio::sync::Mutex<()>>,
@@ -81,6 +85,7 @@ impl Iam {
             root_key: None,
             region: None,
             issuers: Arc::default(),
+            sign_ins: Arc::default(),
             change_lock: Arc::default(),
         }
     }

@@ -19,6 +19,7 @@ use super::{Page, PageRequest, Session, limits};
 use crate::keys::pair::random_id;
 use crate::oidc::check_url;
 
+pub(super) const PROVIDER_ID_PREFIX: &str = "AOPA";
 const MAX_TEXT_LEN: usize = 255;
 const MAX_CA_LEN: usize = 32 << 10;
 
@@ -30,32 +31,14 @@ impl Session {
         edit: impl Fn(&mut OidcProvider) -> Result<()>,
     ) -> Result<OidcProvider> {
         const ACTION: &str = "iam:CreateOpenIDConnectProvider";
-        let mut provider = OidcProvider {
-            id: random_id("AOPA", 17),
-            account: self.account,
-            name: provider_name(&settings.issuer).to_owned(),
-            created_ms: self.now_ms(),
-            tags: BTreeMap::new(),
-            thumbprints: Vec::new(),
-            settings: settings.clone(),
-        };
+        let mut provider = self.new_provider(settings);
         self.authorize(ACTION, &provider.arn())?;
         edit(&mut provider)?;
         self.change(ACTION, &provider.name, || async {
             let provider = self
                 .checked_provider(provider.clone(), OidcSettings::default())
                 .await?;
-            self.check_name_is_free::<OidcProvider>(&provider.name)
-                .await?;
-            let count = self
-                .metadata()
-                .iam_count::<OidcProvider>(self.account)
-                .await?;
-            limits::check(
-                "OpenIdConnectProvidersPerAccount",
-                count + 1,
-                limits::PROVIDERS_PER_ACCOUNT,
-            )?;
+            self.check_room_for_provider(&provider.name).await?;
             Ok((
                 provider.clone(),
                 vec![IamChange::PutProvider(Box::new(provider))],
@@ -74,7 +57,10 @@ impl Session {
     /// Lists the providers, ordered by name.
     #[boxed]
     pub async fn list_providers(&self, page: &PageRequest) -> Result<Page<OidcProvider>> {
-        self.list("iam:ListOpenIDConnectProviders", page).await
+        let mut found: Page<OidcProvider> =
+            self.list("iam:ListOpenIDConnectProviders", page).await?;
+        found.items.retain(|it| it.directory.is_none());
+        Ok(found)
     }
 
     /// Changes a provider, authorized as `action`. Sessions stay valid, but a lower key lifetime
@@ -120,7 +106,12 @@ impl Session {
     /// not an error, because deployments often register a provider before they start it.
     #[boxed]
     pub async fn test_provider(&self, provider: &OidcProvider) -> Option<String> {
-        let error = self.iam.issuers.test(provider).await.err()?;
+        let error = self
+            .iam
+            .issuers
+            .test(provider, self.metadata())
+            .await
+            .err()?;
         tracing::warn!(%error, "saved an OpenID Connect provider that can't be used");
         // The cause can name internal addresses and quote the provider's response. Show it only to
         // the first account, which belongs to the store's operator.
@@ -162,6 +153,7 @@ impl Session {
     pub async fn find_provider(&self, action: &str, text: &str) -> Result<OidcProvider> {
         let name = provider_name(text);
         let found: Option<OidcProvider> = self.metadata().iam_by_name(self.account, name).await?;
+        let found = found.filter(|it| it.directory.is_none());
         let unknown = || names::arn(self.account, OidcProvider::KIND, "/", name);
         let arn = found.as_ref().map_or_else(unknown, Entity::arn);
         self.authorize_tagged(action, &arn, found.as_ref().and_then(Entity::tags), None)?;
@@ -206,6 +198,15 @@ impl Session {
             groups.len(),
             limits::GROUPS_PER_PROVIDER,
         )?;
+        self.resolve_group_policies(groups).await?;
+        Ok(provider)
+    }
+
+    /// Replaces the names of the groups' policies by ARNs, and checks that the policies exist.
+    pub(super) async fn resolve_group_policies(
+        &self,
+        groups: &mut BTreeMap<String, Vec<String>>,
+    ) -> Result<()> {
         let policy_names: BTreeSet<String> = groups.values().flatten().cloned().collect();
         limits::check(
             "PoliciesPerProvider",
@@ -219,7 +220,33 @@ impl Session {
                 policy.clone_from(&arn);
             }
         }
-        Ok(provider)
+        Ok(())
+    }
+
+    pub(super) fn new_provider(&self, settings: &OidcSettings) -> OidcProvider {
+        OidcProvider {
+            id: random_id(PROVIDER_ID_PREFIX, 17),
+            account: self.account,
+            name: provider_name(&settings.issuer).to_owned(),
+            created_ms: self.now_ms(),
+            tags: BTreeMap::new(),
+            thumbprints: Vec::new(),
+            settings: settings.clone(),
+            directory: None,
+        }
+    }
+
+    pub(super) async fn check_room_for_provider(&self, name: &str) -> Result<()> {
+        self.check_name_is_free::<OidcProvider>(name).await?;
+        let count = self
+            .metadata()
+            .iam_count::<OidcProvider>(self.account)
+            .await?;
+        limits::check(
+            "OpenIdConnectProvidersPerAccount",
+            count + 1,
+            limits::PROVIDERS_PER_ACCOUNT,
+        )
     }
 }
 
@@ -238,14 +265,7 @@ fn check_addresses(provider: &OidcProvider) -> Result<()> {
     for url in [&settings.issuer].into_iter().chain(&settings.keys_url) {
         check_url(url).map_err(|error| IamError::InvalidInput(error.to_string()))?;
     }
-    if settings.ca.as_ref().is_some_and(|it| {
-        it.len() > MAX_CA_LEN || it.contains("PRIVATE KEY") || Trust::of_pem(it).is_err()
-    }) {
-        return invalid(
-            "The CA must be up to 32 KiB of certificates in PEM form, without a private key."
-                .to_owned(),
-        );
-    }
+    check_ca(settings.ca.as_deref())?;
     let mut files = settings
         .token_file
         .iter()
@@ -254,9 +274,7 @@ fn check_addresses(provider: &OidcProvider) -> Result<()> {
     if !provider.account.is_first() && settings.token_file.is_some() {
         return invalid("Only providers of the first account can use a token file.".to_owned());
     }
-    if settings.key_lifetime_seconds > Some(MAX_KEY_LIFETIME_SECONDS) {
-        return invalid("The key lifetime is at most 365 days.".to_owned());
-    }
+    check_key_lifetime(settings.key_lifetime_seconds)?;
     let is_file_name = |name: &str| {
         !name.starts_with('.')
             && name
@@ -275,6 +293,26 @@ fn check_addresses(provider: &OidcProvider) -> Result<()> {
             "Sign-in to the console needs both a client and at least one group with policies."
                 .to_owned(),
         );
+    }
+    Ok(())
+}
+
+pub(super) fn check_ca(ca: Option<&str>) -> Result<()> {
+    if ca.is_some_and(|it| {
+        it.len() > MAX_CA_LEN || it.contains("PRIVATE KEY") || Trust::of_pem(it).is_err()
+    }) {
+        return Err(IamError::InvalidInput(
+            "The CA must be up to 32 KiB of certificates in PEM form, without a private key."
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn check_key_lifetime(seconds: Option<u32>) -> Result<()> {
+    if seconds > Some(MAX_KEY_LIFETIME_SECONDS) {
+        let message = "The key lifetime is at most 365 days.";
+        return Err(IamError::InvalidInput(message.to_owned()));
     }
     Ok(())
 }

@@ -22,8 +22,8 @@ use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
     ConsoleCredential, IamRole, IamUser, MAX_PERSONAL_KEYS, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,
-    Personal, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord, SessionRights,
-    SessionSource,
+    OidcProvider, Personal, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord,
+    SessionRights, SessionSource,
 };
 use holdfast_sealing::SessionSalt;
 
@@ -114,6 +114,22 @@ pub(super) struct Parent {
     pub(super) session: Option<String>,
     pub(super) expires_ms: Option<u64>,
     pub(super) personal: Option<Personal>,
+}
+
+impl Parent {
+    /// Returns the parent of a session that a person or job obtains through `provider`.
+    pub(super) fn of_subject(provider: &OidcProvider, subject: &str) -> Self {
+        Self {
+            source: SessionSource::WebIdentity {
+                provider_id: provider.id.clone(),
+                provider: provider.name.clone(),
+                subject: subject.to_owned(),
+            },
+            session: None,
+            expires_ms: None,
+            personal: None,
+        }
+    }
 }
 
 impl Iam {
@@ -490,7 +506,7 @@ pub(super) fn account_of_role(text: &str) -> Result<AccountId> {
 }
 
 /// Validates a session duration. Unlike AWS, this accepts less than 15 minutes.
-fn duration(requested: Option<u32>, default: u32, max: u32) -> Result<u32> {
+pub(super) fn duration(requested: Option<u32>, default: u32, max: u32) -> Result<u32> {
     let seconds = requested.unwrap_or(default);
     if (1..=max).contains(&seconds) {
         return Ok(seconds);
@@ -501,7 +517,7 @@ fn duration(requested: Option<u32>, default: u32, max: u32) -> Result<u32> {
 }
 
 /// Validates a session policy, and returns the text to store.
-fn inline_policy(policy: &str) -> Result<String> {
+pub(super) fn inline_policy(policy: &str) -> Result<String> {
     limits::check(
         "SessionPolicySize",
         limits::policy_chars(policy),

@@ -6,6 +6,7 @@
 pub(crate) mod account_limits;
 pub(crate) mod bucket_access;
 pub(crate) mod changes;
+pub(crate) mod directory_check;
 pub(crate) mod entities;
 pub(crate) mod explain;
 pub(crate) mod keys;

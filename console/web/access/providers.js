@@ -47,31 +47,40 @@ function textOf(value) {
   return [value ?? []].flat().join(" ");
 }
 
-function groupLines(groups = {}) {
+export function groupLines(groups = {}) {
   return Object.entries(groups).flatMap(([group, policies]) => policies.map((it) => `${group}=${it.split("/").pop()}`));
 }
 
-function lifetimeText({ key_lifetime_seconds: seconds }) {
+export function lifetimeText({ key_lifetime_seconds: seconds }) {
   return seconds === 0 ? "0" : span(seconds);
 }
 
-function settingsOf(values) {
-  const lifetime = values.key_lifetime.trim();
+export function lifetimeSeconds(text) {
+  const lifetime = text.trim();
+  return lifetime === "0" ? 0 : lifetime ? parseSpan(lifetime) : null;
+}
+
+/** The inverse of `groupLines`. */
+export function policiesByName(text) {
   const groups = new Map();
-  for (const line of values.groups.split("\n").map((it) => it.trim()).filter(Boolean)) {
+  for (const line of text.split("\n").map((it) => it.trim()).filter(Boolean)) {
     const [, group, policy] = /^(.+)=([^=]+)$/.exec(line) ?? [];
     if (!group) throw new Error(`Write "${line}" as GROUP=POLICY.`);
     groups.set(group.trim(), [...groups.get(group.trim()) ?? [], policy.trim()]);
   }
+  return Object.fromEntries(groups);
+}
+
+function settingsOf(values) {
   const read = (
     { name, isList },
   ) => [name, isList ? values[name].split(/\s+/).filter(Boolean) : values[name].trim() || null];
   return {
     ...Object.fromEntries(FIELDS.map(read)),
-    groups: Object.fromEntries(groups),
+    groups: policiesByName(values.groups),
     ca: values.ca.trim() || null,
     userinfo: values.userinfo,
-    key_lifetime_seconds: lifetime === "0" ? 0 : lifetime ? parseSpan(lifetime) : null,
+    key_lifetime_seconds: lifetimeSeconds(values.key_lifetime),
   };
 }
 

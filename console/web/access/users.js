@@ -1,4 +1,4 @@
-// Users, groups, roles, providers and policies of the signed-in account.
+// Users, groups, roles, providers, policies and the directory of the signed-in account.
 
 import { admin, may } from "../lib/api.js";
 import { holdfast, piped } from "../lib/commands.js";
@@ -7,29 +7,39 @@ import { h, name } from "../lib/dom.js";
 import { date } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
 import { badge, button, card, empty, header, later, pager, search, table } from "../lib/ui.js";
+import { directoryCard, editDirectory } from "./directory.js";
 import { describeGrant, grantAccess } from "./grants.js";
 import { change, keysCard } from "./keys.js";
 import { editPolicy, pretty } from "./policy_editor.js";
 import { editProvider, providerCard } from "./providers.js";
 import { sessionsCard, trustCard } from "./roles.js";
 
-const KINDS = { user: "Users", group: "Groups", policy: "Policies", role: "Roles", "oidc-provider": "Providers" };
+const KINDS = {
+  user: "Users",
+  group: "Groups",
+  policy: "Policies",
+  role: "Roles",
+  "oidc-provider": "Providers",
+  ldap: "Directories",
+};
 
 const PURPOSES = {
   user: "Give each person and application a user with only the rights that it needs.",
   group: "A group gives its policies to all its members.",
   role: "Users, pods and jobs assume a role to get credentials that expire.",
   "oidc-provider": "With an OpenID Connect provider, people sign in and jobs assume roles without a key.",
+  ldap: "With Active Directory or OpenLDAP, people sign in with their password, and their groups give them rights.",
 };
 
 const DELETIONS = {
   user: "Its keys, sessions and inline policies are deleted with it.",
   role: "Its sessions and inline policies are deleted with it.",
   "oidc-provider": "Its sessions end.",
+  ldap: "The sessions, keys and share links of its people end.",
 };
 
 function noun(kind) {
-  return kind.replace("oidc-", "");
+  return kind === "ldap" ? "directory" : kind.replace("oidc-", "");
 }
 
 export function tabs(current) {
@@ -62,7 +72,7 @@ export async function accessPage({ kind = "user", after }) {
   const created = ["Created", (it) => isBuiltIn(it) ? badge("Built in") : date(it.created_ms), "wide"];
   const columns = kind === "policy"
     ? [["Name", (it) => link(kind, it.name), "main"], ["Attached to", (it) => it.attachments, "number"], created]
-    : kind === "oidc-provider"
+    : ["oidc-provider", "ldap"].includes(kind)
     ? [["Name", (it) => link(kind, it.name), "main"], created]
     : [["Name", (it) => link(kind, it.name)], [
       "Policies",
@@ -70,7 +80,7 @@ export async function accessPage({ kind = "user", after }) {
       "main",
     ], created];
   return [
-    header("Users and rights", null, entities.length > 0 && create()),
+    header("Users and rights", null, entities.length > 0 && kind !== "ldap" && create()),
     h(
       "div.toolbar",
       tabs(kind),
@@ -92,6 +102,7 @@ export function sessionsPage(params) {
 
 function createEntity(kind) {
   if (kind === "oidc-provider") return editProvider();
+  if (kind === "ldap") return editDirectory();
   const dialog = {
     title: `Create a ${kind}`,
     fields: [{ name: "name", label: "Name", required: true }],
@@ -134,12 +145,12 @@ export async function holderPage({ kind, name: wanted }) {
       ],
       submit: "Delete",
       danger: true,
-      command: () => holdfast("iam", kind, "delete", entity.name),
+      command: () => holdfast("iam", kind, "delete", ...kind === "ldap" ? [] : [entity.name]),
       run: () =>
         change(
           kind === "policy"
             ? { change: "delete-policy", policy: entity.arn }
-            : { change: `delete-${kind}`, name: entity.name },
+            : { change: `delete-${kind}`, name: kind === "ldap" ? undefined : entity.name },
         ),
       then: () => go("access", { kind }),
     });
@@ -166,6 +177,7 @@ export async function holderPage({ kind, name: wanted }) {
 function cardsOf(kind, entity, mayChange) {
   if (kind === "policy") return documentCard(entity, mayChange);
   if (kind === "oidc-provider") return providerCard(entity);
+  if (kind === "ldap") return directoryCard(entity);
   if (kind !== "role") return [policiesCard(kind, entity), membersCard(kind, entity)];
   return [
     trustCard(entity, (body) => saveEdit(kind, entity, (it) => it.role.trust, body)),

@@ -71,7 +71,9 @@ impl Fault {
 impl From<IamError> for Fault {
     fn from(error: IamError) -> Self {
         if error.status().is_server_error() {
-            return Self::unavailable(error.to_string());
+            let mut fault = Self::unavailable(error.to_string());
+            fault.message = error.public_message().unwrap_or(fault.message);
+            return fault;
         }
         if let Some(message) = error.public_message() {
             return Self {

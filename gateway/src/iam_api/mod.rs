@@ -101,7 +101,7 @@ fn is_unsigned_call(head: &Parts) -> bool {
     match head.uri.query().filter(|it| !it.is_empty()) {
         Some(query) => query
             .split('&')
-            .any(|it| it.strip_prefix("Action=") == Some(sts::WEB_IDENTITY)),
+            .any(|it| it.strip_prefix("Action=").is_some_and(sts::is_unsigned)),
         None => {
             let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
             head.method == Method::POST
@@ -217,13 +217,13 @@ impl IamApi {
             trail.operation(service.audited(), action.to_owned());
             Ok::<_, Fault>(action)
         };
-        // The web identity token authenticates this call. Some clients also sign the request, with
+        // A token or a password authenticates these calls. Some clients also sign the request, with
         // an arbitrary key.
         if let (Service::Sts, Ok(form)) = (service, &form)
-            && form.get("Action") == Some(sts::WEB_IDENTITY)
+            && form.get("Action").is_some_and(sts::is_unsigned)
         {
             let action = record_action(form)?;
-            let result = sts::web_identity(&self.iam, form, &connection).await?;
+            let result = sts::unsigned_call(&self.iam, action, form, &connection).await?;
             let document = xml::response(service, action, result, request_id);
             return Ok(respond(StatusCode::OK, document, request_id));
         }

@@ -1,5 +1,6 @@
 //! STS calls and their results.
 
+use holdfast_iam::ldap::PasswordSignIn;
 use holdfast_iam::{AssumeRole, Connection, Iam, Session, TemporaryCredentials};
 use holdfast_iam::{IamError, Result};
 use holdfast_metadata::identity::SessionRights;
@@ -10,8 +11,14 @@ use super::fault::Fault;
 use super::form::Form;
 use super::xml::{self, Output};
 
-/// The only call that needs no signature.
-pub(super) const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
+const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
+/// MinIO's call for the people of a directory.
+const LDAP_IDENTITY: &str = "AssumeRoleWithLDAPIdentity";
+
+/// Whether the call has credentials among its parameters, and needs no signature.
+pub(super) fn is_unsigned(action: &str) -> bool {
+    matches!(action, WEB_IDENTITY | LDAP_IDENTITY)
+}
 
 /// Unsupported parameters. Policies could rely on them, so they are rejected instead of ignored.
 const UNSUPPORTED: [&str; 5] = [
@@ -69,12 +76,38 @@ pub(super) async fn assume_own_rights(session: &Session, form: &Form) -> Result<
     Ok(xml::output(move |xml| credentials(xml, &issued)))
 }
 
-pub(super) async fn web_identity(
+/// Executes a call for which [`is_unsigned`] is true.
+pub(super) async fn unsigned_call(
     iam: &Iam,
+    action: &str,
     form: &Form,
     connection: &Connection,
 ) -> Result<Output> {
-    refuse_unsupported(WEB_IDENTITY, form)?;
+    refuse_unsupported(action, form)?;
+    match action {
+        LDAP_IDENTITY => ldap_identity(iam, form, connection).await,
+        _ => web_identity(iam, form, connection).await,
+    }
+}
+
+async fn ldap_identity(iam: &Iam, form: &Form, connection: &Connection) -> Result<Output> {
+    if form.has("PolicyArns") {
+        return Err(IamError::Validation(format!(
+            "{LDAP_IDENTITY} takes no PolicyArns. Give the document in Policy."
+        )));
+    }
+    let request = PasswordSignIn {
+        name: form.required("LDAPUsername")?,
+        password: form.required("LDAPPassword")?,
+        duration_seconds: form.number("DurationSeconds")?,
+        policy: form.get("Policy").filter(|it| !it.is_empty()),
+        random: None,
+    };
+    let issued = iam.sign_in_with_password(request, connection).await?;
+    Ok(xml::output(move |xml| credentials(xml, &issued)))
+}
+
+async fn web_identity(iam: &Iam, form: &Form, connection: &Connection) -> Result<Output> {
     let (request, token) = (assume_role(form)?, form.required("WebIdentityToken")?);
     let (issued, provider, claims) = iam
         .assume_role_with_web_identity(

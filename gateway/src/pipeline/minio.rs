@@ -175,6 +175,7 @@ const COMMANDS: &[(&str, &str)] = &[
         "iam key create --user USER --access-key KEY --secret-key SECRET",
     ),
     ("policy/attach", "iam user attach USER POLICY"),
+    ("ldap", "iam ldap"),
     ("set-user-or-group-policy", "iam user attach USER POLICY"),
     ("service-account", "iam key"),
     ("access-key", "iam key"),

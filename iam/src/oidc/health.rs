@@ -1,6 +1,6 @@
-//! Health checks of OpenID Connect providers. Each process keeps a list of the providers that it
-//! can't use, for `holdfast admin status`. In a cluster, the list is part of the process's
-//! heartbeat.
+//! Health checks of OpenID Connect providers and directories. Each process keeps a list of the
+//! providers that it can't use, for `holdfast admin status`. In a cluster, the list is part of the
+//! process's heartbeat.
 //!
 //! A provider is added to the list when a test of it fails, or when a fetch of its signing keys
 //! fails. It is removed when a later test passes, or when the provider is deleted. A gateway tests
@@ -21,6 +21,8 @@ use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::{Issuers, OidcError, REFRESH_AFTER, check_url};
+use crate::IamError;
+use crate::ldap::{self, DirectoryError};
 
 /// How often the background task checks whether a test is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +54,7 @@ impl Failures {
         self.0.lock()
     }
 
-    pub(super) fn record(&self, provider: &OidcProvider, error: &OidcError) {
+    pub(super) fn record(&self, provider: &OidcProvider, error: &impl std::fmt::Display) {
         // The error can quote the provider's response, so remove control characters and limit its
         // length.
         let cause = error.to_string().replace(char::is_control, " ");
@@ -60,6 +62,7 @@ impl Failures {
             account: provider.account,
             name: provider.name.clone(),
             cause: format!("{cause:.600}"),
+            is_directory: provider.directory.is_some(),
         };
         let mut all = self.lock();
         let began = all.get(&provider.id).map_or_else(Instant::now, |it| it.0);
@@ -86,13 +89,28 @@ impl Issuers {
     }
 
     /// Tests a provider, and records the result.
-    pub(crate) async fn test(&self, provider: &OidcProvider) -> Result<(), OidcError> {
-        let result = self.client(provider).test(self.watched).await;
+    pub(crate) async fn test(
+        &self,
+        provider: &OidcProvider,
+        metadata: &Metadata,
+    ) -> Result<(), IamError> {
+        let result = match provider.directory {
+            Some(_) => ldap::test(provider, metadata).await.map_err(IamError::from),
+            None => self
+                .client(provider)
+                .test(self.watched)
+                .await
+                .map_err(IamError::from),
+        };
         match &result {
             Ok(()) => self.forget_failure(&provider.id),
             Err(error) => self.failures.record(provider, error),
         }
         result
+    }
+
+    pub(crate) fn record_failure(&self, provider: &OidcProvider, error: &DirectoryError) {
+        self.failures.record(provider, error);
     }
 
     pub(crate) fn forget_failure(&self, provider_id: &str) {
@@ -131,7 +149,7 @@ impl Issuers {
                     self.forget_failure(deleted);
                 }
                 for batch in providers.chunks(CONCURRENT_TESTS) {
-                    join_all(batch.iter().map(|it| self.test(it))).await;
+                    join_all(batch.iter().map(|it| self.test(it, &metadata))).await;
                 }
             }
             last_test = Instant::now();

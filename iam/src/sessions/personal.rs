@@ -112,7 +112,7 @@ impl Session {
     /// allows any.
     async fn sign_in(&self) -> Result<(SessionRecord, Option<u64>)> {
         let session = self.own_session().await?.filter(|it| {
-            it.personal.is_none() && matches!(it.rights, SessionRights::Groups { .. })
+            it.personal.is_none() && matches!(it.rights, SessionRights::Groups { policy: None, .. })
         });
         let (Some(session), Some(person)) = (session, &self.caller.user) else {
             return Err(IamError::InvalidInput(
@@ -122,8 +122,10 @@ impl Session {
         };
         // The user id of a signed-in person is that of the provider.
         let provider = self.metadata().iam_by_id::<OidcProvider>(&person.id);
-        let settings = provider.await?.ok_or_else(IamError::revoked)?.settings;
-        let lifetime_ms = settings.key_lifetime_ms();
+        let lifetime_ms = provider
+            .await?
+            .ok_or_else(IamError::revoked)?
+            .key_lifetime_ms();
         let latest_ms = (lifetime_ms > 0).then(|| signed_in_ms(&session) + lifetime_ms);
         Ok((session, latest_ms))
     }

@@ -7,7 +7,7 @@ use holdfast_identity::{
     evaluate_web_identity,
 };
 use holdfast_macros::boxed;
-use holdfast_metadata::identity::{OidcProvider, SessionAttributes, SessionRights, SessionSource};
+use holdfast_metadata::identity::{OidcProvider, SessionAttributes, SessionRights};
 
 use super::tags::{self, SessionConditions, TAG_SESSION};
 use super::{NewSession, Parent, account_of_role};
@@ -95,7 +95,11 @@ impl Iam {
         }
         let new = self.role_session(&role, requested, attributes).await?;
         let credentials = self
-            .issue((new, parent(&provider, &claims)), None, connection)
+            .issue(
+                (new, Parent::of_subject(&provider, &claims.subject)),
+                None,
+                connection,
+            )
             .await?;
         Ok((credentials, provider, claims))
     }
@@ -115,12 +119,8 @@ impl Iam {
                         .to_owned(),
                 )
             };
-            return Ok(vec![
-                self.console_provider_by_id(id)
-                    .await?
-                    .ok_or_else(missing)?
-                    .name,
-            ]);
+            let provider = self.console_provider_by_id(id).await?.ok_or_else(missing)?;
+            return Ok(vec![console_name(provider)]);
         }
         let all = self.metadata.iam_list::<OidcProvider>(
             AccountId::FIRST,
@@ -128,11 +128,8 @@ impl Iam {
             None,
             limits::PROVIDERS_PER_ACCOUNT,
         );
-        let offered = all
-            .await?
-            .into_iter()
-            .filter(|it| it.settings.console_client.is_some());
-        Ok(offered.map(|it| it.name).collect())
+        let offered = all.await?.into_iter().filter(OidcProvider::has_console);
+        Ok(offered.map(console_name).collect())
     }
 
     /// Begins a sign-in to the console. `provider` is an id, or a name in the first account.
@@ -209,12 +206,20 @@ impl Iam {
         let new = NewSession {
             account: provider.account,
             arn: identity.arn(),
-            rights: SessionRights::Groups { name, groups },
+            rights: SessionRights::Groups {
+                name,
+                groups,
+                policy: None,
+            },
             attributes,
             seconds,
         };
-        self.issue((new, parent(&provider, &claims)), Some(random), connection)
-            .await
+        self.issue(
+            (new, Parent::of_subject(&provider, &claims.subject)),
+            Some(random),
+            connection,
+        )
+        .await
     }
 
     /// Authorizes the session tags of a sign-in. There is no trust policy, so the policies of the
@@ -264,8 +269,8 @@ impl Iam {
 
     async fn console_provider(&self, id_or_name: &str) -> Result<OidcProvider> {
         match self.console_provider_by_id(id_or_name).await? {
-            Some(provider) => Ok(provider),
-            None => self.provider(AccountId::FIRST, id_or_name).await,
+            Some(provider) if provider.directory.is_none() => Ok(provider),
+            _ => self.provider(AccountId::FIRST, id_or_name).await,
         }
     }
 
@@ -275,14 +280,15 @@ impl Iam {
             return Ok(None);
         }
         let found = self.metadata.iam_by_id::<OidcProvider>(id).await?;
-        Ok(found.filter(|it| it.settings.console_client.is_some()))
+        Ok(found.filter(OidcProvider::has_console))
     }
 
     async fn provider(&self, account: AccountId, issuer: &str) -> Result<OidcProvider> {
         let found = self
             .metadata
-            .iam_by_name(account, provider_name(issuer))
-            .await?;
+            .iam_by_name::<OidcProvider>(account, provider_name(issuer))
+            .await?
+            .filter(|it| it.directory.is_none());
         let missing = || {
             OidcError::Invalid(format!(
                 "Account {account} has no OpenID Connect provider for {issuer:.255}."
@@ -292,15 +298,9 @@ impl Iam {
     }
 }
 
-fn parent(provider: &OidcProvider, claims: &Claims) -> Parent {
-    Parent {
-        source: SessionSource::WebIdentity {
-            provider_id: provider.id.clone(),
-            provider: provider.name.clone(),
-            subject: claims.subject.clone(),
-        },
-        session: None,
-        expires_ms: None,
-        personal: None,
+fn console_name(provider: OidcProvider) -> String {
+    match provider.directory {
+        Some(_) => crate::ldap::CONSOLE_NAME.to_owned(),
+        None => provider.name,
     }
 }

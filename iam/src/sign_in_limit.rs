@@ -10,10 +10,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_net::server::ClientKey;
-use http::StatusCode;
 use parking_lot::Mutex;
 
-use crate::error::{ConsoleError, Reply};
+use crate::error::{IamError, Result};
 
 const WINDOW: Duration = Duration::from_secs(300);
 const MAX_FOR_KEY: u32 = 10;
@@ -25,24 +24,26 @@ const MAX_COUNTERS: usize = 100_000;
 /// An address, and the hash of an access key or `None` for all keys.
 type Counter = (u128, Option<u64>);
 
+/// The recent failures of each address and name.
 #[derive(Default)]
-pub(crate) struct SignInLimit {
+pub struct SignInLimit {
     /// The start of each counter's window, and its failures.
     failures: Mutex<HashMap<Counter, (Instant, u32)>>,
     hasher: RandomState,
 }
 
-pub(crate) struct Attempt([Counter; 2]);
+/// A sign-in that counts as a failure until it is refunded.
+pub struct SignInAttempt([Counter; 2]);
 
 impl SignInLimit {
-    pub(crate) fn begin(&self, address: IpAddr, access_key: &str) -> Reply<Attempt> {
+    /// Counts an attempt with an access key or a person's name.
+    ///
+    /// # Errors
+    /// `TooManyAttempts`.
+    pub fn begin(&self, address: IpAddr, access_key: &str) -> Result<SignInAttempt> {
         self.begin_at(address, access_key, Instant::now())
-            .map_err(|wait| {
-                let message = format!(
-                    "Too many failed sign-ins. Try again in {} min.",
-                    wait.as_secs() / 60 + 1
-                );
-                ConsoleError::new(StatusCode::TOO_MANY_REQUESTS, "TooManyAttempts", message)
+            .map_err(|wait| IamError::TooManyAttempts {
+                minutes: wait.as_secs() / 60 + 1,
             })
     }
 
@@ -51,7 +52,7 @@ impl SignInLimit {
         address: IpAddr,
         access_key: &str,
         now: Instant,
-    ) -> Result<Attempt, Duration> {
+    ) -> Result<SignInAttempt, Duration> {
         let address = ClientKey::of(address).number();
         let counters = [
             (address, None),
@@ -71,10 +72,11 @@ impl SignInLimit {
         for counter in counters {
             failures.entry(counter).or_insert((now, 0)).1 += 1;
         }
-        Ok(Attempt(counters))
+        Ok(SignInAttempt(counters))
     }
 
-    pub(crate) fn refund(&self, attempt: &Attempt) {
+    /// Takes back an attempt that was not a wrong guess.
+    pub fn refund(&self, attempt: &SignInAttempt) {
         let mut failures = self.failures.lock();
         for counter in attempt.0 {
             failures
