@@ -3,6 +3,8 @@
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::iam::changes::{HolderName, IamChangedView, IamRequest, ImportedKey};
+use holdfast_admin_api::links::registry::SecretComparisonView;
+use holdfast_iam::ldap::UnknownNames;
 use holdfast_iam::{
     Activation, Holder, IamError, KeyPair, KeyStatus, NewKey, NewPolicy, NewRole, Session,
 };
@@ -15,7 +17,7 @@ use crate::catalog::Catalog;
 use crate::http::route::{Call, Reply, handlers};
 use crate::iam::roles::role_update;
 
-handlers!(Catalog: change);
+handlers!(Catalog: change, compare_bind_password);
 
 fn holder_of(holder: &HolderName) -> Holder<'_> {
     match holder {
@@ -70,6 +72,16 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
     })
 }
 
+async fn compare_bind_password(
+    catalog: &Catalog,
+    call: &Call<api::CompareBindPassword>,
+) -> Reply<SecretComparisonView> {
+    let (request, account) = (call.body()?, call.params.account.as_deref());
+    let session = catalog.iam_session(call.caller()?, account).await?;
+    let is_equal = session.has_bind_password(&request.bind_password).await?;
+    Ok(SecretComparisonView { is_equal })
+}
+
 /// Applies the change, and returns the access key that it created, if any.
 async fn apply_change(
     iam: &Session,
@@ -103,6 +115,14 @@ async fn apply_change(
         R::DeleteRole { name } => iam.remove_role(name).await?,
         R::PutOidcProvider { settings } => warnings.extend(put_provider(iam, settings).await?),
         R::DeleteOidcProvider { name } => iam.delete_provider(name).await?,
+        R::PutLdap {
+            settings,
+            bind_password,
+        } => {
+            let put = iam.put_directory(settings, bind_password.clone(), UnknownNames::Refuse);
+            warnings.extend(put.await?);
+        }
+        R::DeleteLdap => iam.delete_directory().await?,
         R::CreatePolicy { name, document } | R::ImportPolicy { name, document } => {
             let new = NewPolicy {
                 name,

@@ -5,8 +5,9 @@ use holdfast_admin_api::iam::entities::{
     EntitiesView, EntityKind, EntityView, IamKeyView, IamKeysView,
 };
 use holdfast_admin_api::iam::roles::RoleSettings;
-use holdfast_iam::{Entity as _, Holder, KeyStatus, PageRequest, PolicyScope, Session};
+use holdfast_iam::{Entity as _, Holder, KeyStatus, Page, PageRequest, PolicyScope, Session};
 use holdfast_identity::arn;
+use holdfast_model::ldap::DIRECTORY_NAME;
 
 use super::{map_page, single_page};
 use crate::catalog::Catalog;
@@ -23,11 +24,12 @@ fn parse_kind(text: &str) -> Reply<EntityKind> {
         EntityKind::Policy,
         EntityKind::Role,
         EntityKind::OidcProvider,
+        EntityKind::Ldap,
     ]
     .into_iter();
     kinds.find(|kind| kind.to_string() == text).ok_or_else(|| {
         AdminError::not_found(format!(
-            "`{text}` is not a kind of entity; use account, user, group, policy, role or oidc-provider"
+            "`{text}` is not a kind of entity; use account, user, group, policy, role, oidc-provider or ldap"
         ))
     })
 }
@@ -46,6 +48,12 @@ async fn list(catalog: &Catalog, call: &Call<api::ListIamEntities>) -> Reply<Ent
         EntityKind::Group => map_page(session.list_groups(&page).await?, |it| it.name),
         EntityKind::Role => map_page(session.list_roles(&page).await?, |it| it.name),
         EntityKind::OidcProvider => map_page(session.list_providers(&page).await?, |it| it.name),
+        EntityKind::Ldap => Page {
+            items: Vec::from_iter(
+                (session.has_directory().await?).then(|| DIRECTORY_NAME.to_owned()),
+            ),
+            marker: None,
+        },
         EntityKind::Policy => {
             let policies = session.list_policies(PolicyScope::All, &page).await?;
             map_page(policies, |it| it.policy.arn)
@@ -125,6 +133,20 @@ async fn entity(session: &Session, kind: EntityKind, name: &str) -> Reply<Entity
             let mut provider = view(it.arn(), it.name, it.id, it.created_ms);
             provider.provider = Some(it.settings);
             Ok(provider)
+        }
+        EntityKind::Ldap => {
+            let found = session
+                .directory()
+                .await?
+                .filter(|_| name == DIRECTORY_NAME);
+            let it = found.ok_or_else(|| {
+                AdminError::not_found(
+                    "the account has no such directory: see `holdfast admin iam ldap set --help`",
+                )
+            })?;
+            let mut directory = view(it.arn(), name.to_owned(), it.id.clone(), it.created_ms);
+            directory.directory = it.ldap_settings();
+            Ok(directory)
         }
         EntityKind::Policy => {
             let arn = session.resolve_policy(name).await?;

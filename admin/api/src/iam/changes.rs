@@ -3,16 +3,31 @@
 use std::fmt;
 
 use holdfast_identity::PolicyKind;
+use holdfast_model::ldap::{BindPassword, LdapSettings};
 use holdfast_model::oidc::OidcSettings;
 use serde::{Deserialize, Serialize};
 
 use super::roles::RoleSettings;
 use crate::endpoint::endpoints;
+use crate::links::registry::SecretComparisonView;
 
 endpoints! {
     /// Makes one change to accounts, users, groups, roles, providers, policies or keys.
     ChangeIam(; account): POST "/admin/v1/iam/changes",
         IamRequest => IamChangedView;
+    /// Reports whether an account's directory has this bind password. It changes nothing.
+    CompareBindPassword(; account): POST "/admin/v1/iam/ldap/compare-password",
+        BindPasswordRequest => SecretComparisonView, all_rights();
+}
+
+/// A password to compare.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct BindPasswordRequest {
+    /// The password.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub bind_password: BindPassword,
 }
 
 /// A user, a group or a role, by name.
@@ -88,6 +103,16 @@ pub enum IamRequest {
     },
     /// Deletes a provider by its issuer or name, and ends the sessions that were obtained with its tokens.
     DeleteOidcProvider { name: String },
+    /// Tests an LDAP directory, and connects it or replaces its settings. Without `bind_password` the stored one is kept.
+    PutLdap {
+        #[cfg_attr(test, schemars(with = "crate::api::JsonObject"))]
+        settings: Box<LdapSettings>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schemars(with = "Option<String>"))]
+        bind_password: Option<BindPassword>,
+    },
+    /// Disconnects the directory, and ends the sessions of its people.
+    DeleteLdap,
     /// Creates a managed policy.
     CreatePolicy { name: String, document: String },
     /// Creates a managed policy that is in force in another store, even if it has a Deny that can never match.
@@ -205,6 +230,10 @@ impl fmt::Display for IamRequest {
                 write!(f, "set OpenID Connect provider {}", settings.issuer)
             }
             Self::DeleteOidcProvider { name } => write!(f, "delete OpenID Connect provider {name}"),
+            Self::PutLdap { settings, .. } => {
+                write!(f, "set LDAP directory {}", settings.servers.join(", "))
+            }
+            Self::DeleteLdap => write!(f, "delete the LDAP directory"),
             Self::CreatePolicy { name, .. } | Self::ImportPolicy { name, .. } => {
                 write!(f, "create IAM policy {name}")
             }

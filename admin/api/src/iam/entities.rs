@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use holdfast_model::ldap::LdapSettings;
 use holdfast_model::oidc::OidcSettings;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,8 @@ pub enum EntityKind {
     Role,
     /// An OpenID Connect provider.
     OidcProvider,
+    /// An LDAP directory. An account has at most one, with the name `directory`.
+    Ldap,
 }
 
 impl fmt::Display for EntityKind {
@@ -47,6 +50,7 @@ impl fmt::Display for EntityKind {
             Self::Policy => "policy",
             Self::Role => "role",
             Self::OidcProvider => "oidc-provider",
+            Self::Ldap => "ldap",
         })
     }
 }
@@ -92,6 +96,10 @@ pub struct EntityView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub provider: Option<OidcSettings>,
+    /// The settings of a directory, without its bind password. `docs/roles.md` lists them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
+    pub directory: Option<LdapSettings>,
 }
 
 /// The keys of one user or account.

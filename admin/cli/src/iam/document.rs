@@ -1,10 +1,11 @@
-//! Reads policy documents in the encodings that editors and shells produce.
+//! Reads policy documents and passwords in the encodings that editors and shells produce.
 
 use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
 use holdfast_identity::{AccessPolicy, PolicyKind};
+use holdfast_model::ldap::BindPassword;
 use holdfast_runtime::decode_text;
 
 /// Maximum size of a policy file. Any policy is far smaller, even in UTF-16.
@@ -21,8 +22,26 @@ pub(super) fn read_document(file: &Path, kind: PolicyKind) -> anyhow::Result<Str
     Ok(text)
 }
 
-/// Reads a UTF-8 or UTF-16 file, and strips the byte order mark.
+/// Reads a directory's bind password. `-` is standard input.
+pub(crate) fn read_password(file: &Path) -> anyhow::Result<BindPassword> {
+    let password = BindPassword::from_file(&decode(file, "password")?);
+    if password.0.is_empty() {
+        bail!("{} is empty", file.display());
+    }
+    Ok(password)
+}
+
+/// Reads a file that must not be empty. `-` is standard input.
 pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
+    let text = decode(file, "policy")?;
+    if text.trim().is_empty() {
+        bail!("{} is empty; a policy is a JSON object", file.display());
+    }
+    Ok(text)
+}
+
+/// Reads a UTF-8 or UTF-16 file, and strips the byte order mark.
+fn decode(file: &Path, content: &str) -> anyhow::Result<String> {
     let (name, mut bytes) = (file.display(), Vec::new());
     let mut read = |source: &mut dyn Read| source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes);
     let result = if file == Path::new("-") {
@@ -31,11 +50,7 @@ pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
         std::fs::File::open(file).and_then(|mut opened| read(&mut opened))
     };
     if result.with_context(|| format!("can't read {name}"))? as u64 > MAX_FILE_BYTES {
-        bail!("{name} is larger than 1 MiB, so it is not a policy");
+        bail!("{name} is larger than 1 MiB, so it is not a {content}");
     }
-    let text = decode_text(&bytes).with_context(|| format!("can't read {name}"))?;
-    if text.trim().is_empty() {
-        bail!("{name} is empty; a policy is a JSON object");
-    }
-    Ok(text)
+    decode_text(&bytes).with_context(|| format!("can't read {name}"))
 }

@@ -6,6 +6,7 @@ pub(super) mod document;
 mod explain;
 pub(crate) mod key_pair;
 pub(super) mod keys;
+mod ldap;
 pub(super) mod publish;
 mod roles;
 mod sessions;
@@ -23,6 +24,7 @@ use holdfast_admin_api::iam::entities::{EntitiesView, EntityKind};
 use self::document::read_policy;
 use self::explain::ExplainArgs;
 use self::keys::IamKeyCommand;
+use self::ldap::LdapCommand;
 use self::roles::{ProviderCommand, RoleCommand};
 use self::sessions::SessionCommand;
 use super::Admin;
@@ -55,6 +57,9 @@ enum IamCommand {
     /// OpenID Connect providers, whose tokens assume roles and sign in to the console.
     #[command(subcommand)]
     OidcProvider(ProviderCommand),
+    /// The company's directory (Active Directory or LDAP), whose people sign in with their password.
+    #[command(subcommand)]
+    Ldap(LdapCommand),
     /// Temporary credentials.
     #[command(subcommand)]
     Session(SessionCommand),
@@ -277,6 +282,7 @@ impl Admin {
             IamCommand::Group(command) => command.task()?,
             IamCommand::Role(command) => command.task(self, account).await?,
             IamCommand::OidcProvider(command) => command.task()?,
+            IamCommand::Ldap(command) => command.task()?,
             IamCommand::Session(command) => return self.iam_session(account, command).await,
             IamCommand::Policy(command) => command.task()?,
             IamCommand::Key(command) => return self.iam_key(account, command).await,

@@ -199,10 +199,6 @@ impl ProviderCommand {
 
 impl ProviderArgs {
     fn read(self) -> anyhow::Result<OidcSettings> {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for (group, policy) in self.group {
-            groups.entry(group).or_default().push(policy);
-        }
         Ok(OidcSettings {
             issuer: self.issuer,
             audiences: self.audience,
@@ -220,24 +216,32 @@ impl ProviderArgs {
             groups_claim: self.groups_claim,
             subject_claims: self.subject_claim,
             userinfo: self.userinfo,
-            groups,
+            groups: policies_by_name(self.group),
             key_lifetime_seconds: self.key_lifetime,
             private_network: self.private_network,
         })
     }
 }
 
+pub(super) fn policies_by_name(pairs: Vec<(String, String)>) -> BTreeMap<String, Vec<String>> {
+    let mut policies = BTreeMap::<_, Vec<_>>::new();
+    for (name, policy) in pairs {
+        policies.entry(name).or_default().push(policy);
+    }
+    policies
+}
+
 /// Parses a session duration. The server checks the range.
-fn session_seconds(text: &str) -> Result<u32, String> {
+pub(super) fn session_seconds(text: &str) -> Result<u32, String> {
     Ok(u32::try_from(units::seconds(text)?).unwrap_or(u32::MAX))
 }
 
 /// Splits at the last `=`, because the names of LDAP groups contain that sign.
-fn group_policy(text: &str) -> Result<(String, String), String> {
+pub(super) fn group_policy(text: &str) -> Result<(String, String), String> {
     match text.rsplit_once('=') {
         Some((group, policy)) if !group.is_empty() && !policy.is_empty() => {
             Ok((group.to_owned(), policy.to_owned()))
         }
-        _ => Err("give a group and a policy, such as engineers=read-write".to_owned()),
+        _ => Err("give a name and a policy, such as engineers=read-write".to_owned()),
     }
 }

@@ -35,11 +35,12 @@ pub(super) fn entities(kind: EntityKind, view: &EntitiesView) -> String {
         EntityKind::Policy => &["POLICY", "SHORT NAME", "ATTACHED", "CREATED"],
         EntityKind::Role => &["ROLE", "ARN", "POLICIES", "CREATED"],
         EntityKind::OidcProvider => &["PROVIDER", "AUDIENCES", "CONSOLE CLIENT", "CREATED"],
+        EntityKind::Ldap => &["DIRECTORY", "ID", "CREATED"],
     });
     for it in &view.entities {
         let mut row = vec![it.name.clone()];
         match kind {
-            EntityKind::Account => row.push(it.id.clone()),
+            EntityKind::Account | EntityKind::Ldap => row.push(it.id.clone()),
             EntityKind::User => row.extend([joined(&it.groups), policies(it)]),
             EntityKind::Group => row.extend([it.members.len().to_string(), policies(it)]),
             EntityKind::Role => row.extend([it.arn.clone(), policies(it)]),
@@ -98,12 +99,17 @@ pub(super) fn entity(kind: EntityKind, it: &EntityView) -> String {
                 role.trust.unwrap_or_default().trim_end()
             )
         }
-        EntityKind::OidcProvider => {
-            let has_console = (it.provider.as_ref()).is_some_and(|it| it.console_client.is_some());
+        EntityKind::OidcProvider | EntityKind::Ldap => {
+            let has_console = it.directory.is_some()
+                || (it.provider.as_ref()).is_some_and(|it| it.console_client.is_some());
             if has_console && arn::account_of(&it.arn).is_some_and(|it| !it.is_first()) {
                 let _ = writeln!(text, "sign-in   /console/?provider={}", it.id);
             }
-            writeln!(text, "\n{:#}", serde_json::json!(it.provider))
+            let settings = match &it.directory {
+                Some(directory) => serde_json::json!(directory),
+                None => serde_json::json!(it.provider),
+            };
+            writeln!(text, "\n{settings:#}")
         }
         EntityKind::Account | EntityKind::Policy => Ok(()),
     };

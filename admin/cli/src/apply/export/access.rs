@@ -1,10 +1,13 @@
-//! Exports accounts, IAM policies, groups, users, OpenID Connect providers and roles, without their
-//! keys. Entries of the built-in *first account* name no account.
+//! Exports accounts, IAM policies, groups, users, providers, directories and roles, without their
+//! secrets. Entries of the built-in *first account* name no account.
+
+use std::collections::BTreeMap;
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::entities::{EntityKind, EntityView};
 use holdfast_identity::{FIRST_NAME, builtin};
+use holdfast_model::ldap::LdapSettings;
 use holdfast_model::oidc::OidcSettings;
 use toml::Value;
 
@@ -45,6 +48,10 @@ impl Admin {
                 .await?;
             for settings in providers.into_iter().filter_map(|it| it.provider) {
                 file.push(provider(settings, account));
+            }
+            let directories = self.sorted_entities(EntityKind::Ldap, Some(name)).await?;
+            for settings in directories.into_iter().filter_map(|it| it.directory) {
+                file.push(directory(settings, account));
             }
         }
         if self.can_list(EntityKind::Role, name).await? {
@@ -95,14 +102,38 @@ impl Admin {
     }
 }
 
-fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
+fn policy_table(by_name: &BTreeMap<String, Vec<String>>) -> Option<toml::Table> {
     let names =
         |arns: &[String]| Value::from(arns.iter().map(|arn| policy_name(arn)).collect::<Vec<_>>());
-    let groups: toml::Table = it
-        .groups
+    let table: toml::Table = by_name
         .iter()
-        .map(|(group, arns)| (group.clone(), names(arns)))
+        .map(|(name, arns)| (name.clone(), names(arns)))
         .collect();
+    Some(table).filter(|it| !it.is_empty())
+}
+
+fn directory(it: LdapSettings, account: Option<&str>) -> Entry {
+    let comment = "To connect this directory to another store, add bind_password_file.";
+    let comment = it.bind_dn.is_some().then_some(comment);
+    Entry::new("ldap")
+        .with("servers", list(it.servers))
+        .with("account", account)
+        .with("bind_dn", it.bind_dn)
+        .with("bases", list(it.bases))
+        .with("user_filter", it.user_filter)
+        .with("group_bases", list(it.group_bases))
+        .with("group_filter", it.group_filter)
+        .with("groups", policy_table(&it.groups))
+        .with("people", policy_table(&it.people))
+        .with(
+            "key_lifetime",
+            it.key_lifetime_seconds.map(|it| duration(it.into())),
+        )
+        .with("ca", it.ca)
+        .with_comment(comment)
+}
+
+fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
     Entry::new("oidc_provider")
         .with("issuer", Some(it.issuer))
         .with("account", account)
@@ -115,7 +146,7 @@ fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
         .with("groups_claim", it.groups_claim)
         .with("subject_claims", list(it.subject_claims))
         .with("userinfo", it.userinfo.then_some(true))
-        .with("groups", Some(groups).filter(|it| !it.is_empty()))
+        .with("groups", policy_table(&it.groups))
         .with(
             "key_lifetime",
             it.key_lifetime_seconds.map(|it| duration(it.into())),

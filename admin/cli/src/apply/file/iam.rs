@@ -66,8 +66,8 @@ pub(in crate::apply) struct IamPolicyEntry {
 }
 
 impl ClusterFile {
-    /// Returns whether the file names an account, a user, a group, a role, a provider or an IAM
-    /// policy.
+    /// Returns whether the file names an account, a user, a group, a role, a provider, a
+    /// directory or an IAM policy.
     pub(in crate::apply) fn has_iam(&self) -> bool {
         self.iam_names().next().is_some()
     }
@@ -97,12 +97,17 @@ impl ClusterFile {
             .oidc_provider
             .iter()
             .map(|it| (PROVIDER, it.account.as_deref(), &it.issuer));
+        let directories = self
+            .ldap
+            .iter()
+            .map(|it| ("ldap", it.account.as_deref(), &it.name));
         accounts
             .chain(users)
             .chain(groups)
             .chain(policies)
             .chain(roles)
             .chain(providers)
+            .chain(directories)
     }
 
     pub(super) fn check_iam(&self, text: &str) -> Result<(), Invalid> {
@@ -185,6 +190,7 @@ impl ClusterFile {
             }
         }
         self.load_trust(folder)?;
+        self.load_directories(folder)?;
         for bucket in &mut self.bucket {
             let name = bucket.name.get_ref();
             if let Some(document) = bucket.access_policy.as_mut().filter(|it| !it.is_empty()) {

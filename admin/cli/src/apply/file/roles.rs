@@ -141,6 +141,7 @@ impl ProviderEntry {
 
 impl ClusterFile {
     pub(super) fn check_roles(&self, text: &str) -> Result<(), Invalid> {
+        self.check_directories(text)?;
         for role in &self.role {
             role.check()
                 .map_err(|reason| invalid_at(text, &role.name, reason))?;
@@ -185,7 +186,9 @@ impl ClusterFile {
     }
 }
 
-fn key_lifetime<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+pub(super) fn key_lifetime<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<u32>, D::Error> {
     let seconds = deserializer.deserialize_any(Quantity {
         expected: "a duration like \"30d\"",
         parse: |text| Ok(units::seconds(text)?),

@@ -10,6 +10,7 @@
 //! manual changes.
 
 mod differences;
+mod ldap;
 mod removed;
 mod roles;
 
@@ -22,6 +23,7 @@ use holdfast_admin_api::iam::entities::EntityView;
 use holdfast_identity::arn::provider_name;
 use holdfast_identity::builtin;
 
+pub(in crate::apply) use self::ldap::directory_note;
 use super::{Cluster, Effect, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{ClusterFile, HolderEntry};
 
@@ -70,12 +72,26 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 .with(request);
             let mut change = change(stage, format!("{request}{in_account}"), call);
             change.add_differences(differences::of(request, cluster.entity(&entry.note)));
+            if cluster.outdated_passwords.contains(&entry.note) {
+                change.add_differences([differences::bind_password()]);
+            }
             change
         };
         let what = describe(&entry.note);
         if cluster.entity(&entry.note).is_none() {
             if cluster.was_applied(&entry.note) && !options.override_manual {
                 plan.keep_manual_change(what, "it was deleted by hand");
+                continue;
+            }
+            // This is no error: an exported file has no secrets, and applying it to another store
+            // must succeed.
+            if let IamRequest::PutLdap {
+                settings,
+                bind_password: None,
+            } = &entry.create
+                && settings.bind_dn.is_some()
+            {
+                plan.leave_unchanged(what, "a new directory needs `bind_password_file`");
                 continue;
             }
             let create = plan
@@ -203,6 +219,7 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<DesiredEntity> {
             .iter()
             .map(|it| roles::provider(it, cluster)),
     );
+    all.extend(file.ldap.iter().map(|it| ldap::directory(it, cluster)));
     all.extend(file.role.iter().map(|it| roles::role(it, cluster)));
     all
 }

@@ -5,6 +5,7 @@ use holdfast_admin_api::iam::changes::IamRequest;
 use holdfast_admin_api::iam::entities::EntityView;
 use serde_json::{Value, json};
 
+use super::ldap::comparable_directory;
 use super::roles::comparable_provider;
 use crate::apply::plan::Difference;
 use crate::buckets::words;
@@ -48,8 +49,25 @@ pub(super) fn of(request: &IamRequest, entity: Option<&EntityView>) -> Vec<Diffe
             found.retain(|it| old[&it.setting] != new[&it.setting]);
             found
         }
+        IamRequest::PutLdap { settings, .. } => {
+            let stored = entity.and_then(|it| it.directory.clone());
+            let mut found = differing_fields(&json!(stored), &json!(settings));
+            let old = comparable_directory(stored.unwrap_or_default());
+            let new = comparable_directory(settings.as_ref().clone());
+            found.retain(|it| old[&it.setting] != new[&it.setting]);
+            found
+        }
         _ => Vec::new(),
     }
+}
+
+/// Reports a new bind password without showing it.
+pub(super) fn bind_password() -> Difference {
+    Difference::of_values(
+        "bind_password",
+        "the stored one",
+        "that of bind_password_file",
+    )
 }
 
 /// Returns the fields in which two JSON objects differ.

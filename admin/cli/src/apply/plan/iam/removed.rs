@@ -24,7 +24,7 @@ use super::{Cluster, ClusterFile, Notes, Plan, PlanOptions, Stage, describe, not
 pub(super) fn is_prunable(note: &str) -> bool {
     matches!(
         note.split('/').nth(2),
-        Some("user" | "role" | "oidc-provider")
+        Some("user" | "role" | "oidc-provider" | "ldap")
     )
 }
 
@@ -71,6 +71,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             "user" => IamRequest::DeleteUser { name },
             "role" => IamRequest::DeleteRole { name },
             "oidc-provider" => IamRequest::DeleteOidcProvider { name },
+            "ldap" => IamRequest::DeleteLdap,
             _ => {
                 let reason =
                     format!("{KEEPS_RIGHTS}; delete it with `holdfast admin iam {kind} delete`");
