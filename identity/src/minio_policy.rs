@@ -43,6 +43,20 @@ enum Coverage {
     ObjectsAndBucket,
 }
 
+/// Replaces the characters that the name of a user, group or policy can't have.
+pub fn valid_name(name: &str) -> String {
+    name.replace(
+        |it: char| !it.is_ascii_alphanumeric() && !"+=,.@_-".contains(it),
+        "-",
+    )
+}
+
+/// Returns the name that MinIO's policy gets here. The prefix avoids confusion with the built-in
+/// policies: `read-only` may list, but MinIO's `readonly` may not.
+pub fn imported_name(source: &str) -> String {
+    format!("minio-{}", valid_name(source))
+}
+
 /// Why a policy can't be rewritten.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs)]

@@ -23,7 +23,7 @@ use holdfast_identity::PolicyKind;
 use holdfast_identity::limits::{
     ATTACHED_POLICIES, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS, check_migrated_key,
 };
-use holdfast_identity::minio_policy::translate;
+use holdfast_identity::minio_policy::{imported_name, translate, valid_name};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -89,7 +89,7 @@ pub(super) async fn import(
     importer.report.skipped.extend(export.external.iter().map(|name| Remark {
         entry: entry("identity", name),
         text: "it has service accounts or policies, but is not in the export. If it is MinIO's root user, give \
-               --root-user. LDAP and OpenID Connect identities need new keys or a role".to_owned(),
+               --root-user. LDAP people need `iam ldap set` and new keys, and OpenID Connect identities a role".to_owned(),
     }));
     Ok(importer.report)
 }
@@ -131,9 +131,7 @@ impl<'a> Importer<'a> {
         else {
             return Ok(Outcome::Unneeded("it has no S3 rights"));
         };
-        // The prefix avoids confusion with the built-in policies: `read-only` may list, but MinIO's
-        // `readonly` may not.
-        let name = format!("minio-{}", valid_name(source));
+        let name = imported_name(source);
         match self.existing.get(&entry("policy", &name)) {
             Some(found) => ensure!(found.document == Some(document), "as {name}, {DIFFERS}"),
             None => {
@@ -451,13 +449,6 @@ impl<'a> Importer<'a> {
 
 fn entry(kind: &str, name: &str) -> String {
     format!("{kind} {name}")
-}
-
-fn valid_name(name: &str) -> String {
-    name.replace(
-        |it: char| !it.is_ascii_alphanumeric() && !"+=,.@_-".contains(it),
-        "-",
-    )
 }
 
 /// Parses a key's expiration. MinIO writes "never" as the start of 1970 or of the year 1.

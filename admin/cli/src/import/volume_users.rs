@@ -36,6 +36,11 @@ impl Admin {
     ) -> anyhow::Result<(Vec<String>, u64)> {
         let mut export = Export::of_volume(volume, root_user)?;
         export.grant_root_rights_if_used(root_user)?;
+        // `holdfast server` gives the DNs of a directory their policies. Their service accounts are
+        // still reported.
+        export
+            .external
+            .retain(|it| !it.contains('=') || it.ends_with(" (external)"));
         let mut lines = match has_run {
             true => self.disable_changed_keys(&export, key_rights).await?,
             false => Vec::new(),
