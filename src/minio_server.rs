@@ -4,6 +4,7 @@
 //! MinIO setting is translated, ignored or rejected.
 
 mod address;
+mod directory;
 mod env_file;
 mod folders;
 mod root_disk;
@@ -153,6 +154,8 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         retired_volume: Volume::open_retired(&folders.given, given.kms_key().ok().flatten()).ok(),
         folders,
         takeover,
+        directory_ca: directory::authorities(args.certs_dir.as_deref(), &given),
+        directory_retries: None,
         variables: given,
         unused_certs,
         extra_certs,

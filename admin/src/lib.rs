@@ -41,6 +41,7 @@ pub use self::http::listener::{AdminService, serve_admin};
 pub use self::http::open::{MetricsReaders, check_token_file};
 pub use self::http::origin::Origin;
 pub use self::http::server::Api;
+pub use self::iam::directory_check::DirectoryCheck;
 pub use self::iam::keys::{KeyPair, ROOT_KEY_DESCRIPTION};
 pub use self::state::Admin;
 pub use self::status::outcomes::RequestHealth;

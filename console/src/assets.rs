@@ -22,6 +22,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "access/clients.js",
+    "access/directory.js",
     "access/explain.js",
     "access/grants.js",
     "access/keys.js",

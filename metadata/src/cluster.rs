@@ -159,15 +159,18 @@ pub struct HttpsReport {
     pub failure: Option<String>,
 }
 
-/// An OpenID Connect provider that a process can't use.
+/// An OpenID Connect provider or a directory that a process can't use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderFailure {
     /// The account that registered the provider.
     pub account: holdfast_identity::AccountId,
     /// The provider's name.
     pub name: String,
-    /// The error of the latest attempt, which begins with the name.
+    /// The error of the latest attempt, which begins with the name, or with a directory's server.
     pub cause: String,
+    /// Whether the provider is an LDAP directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_directory: bool,
 }
 
 /// A PostgreSQL leader whose commits are persistently slow, as one process sees it.

@@ -20,7 +20,7 @@ use super::folders::{DATA, Folders, bucket_for};
 use super::stored_settings::StoredSettings;
 use super::takeover::{self, Takeover};
 use super::variables::{CERTS_DIR, DATA_DIR, Variables};
-use super::{stray_volume, wide_policies};
+use super::{directory, stray_volume, wide_policies};
 use crate::start::{Settings, buckets};
 
 /// Short, because scripts use a bucket right after creating its folder.
@@ -34,6 +34,10 @@ pub(crate) struct MinioServer {
     pub(super) retired_volume: Option<Volume>,
     /// MinIO's variables from the environment and from its variables file.
     pub(super) variables: Variables,
+    /// The authorities that MinIO trusts for its LDAP directory.
+    pub(super) directory_ca: Option<String>,
+    /// The task that keeps trying to connect that directory.
+    pub(super) directory_retries: Option<AbortOnDropHandle<()>>,
     /// MinIO's certificate, if a legacy store ignores it.
     pub(super) unused_certs: Option<TlsFiles>,
     /// The certificates in subfolders of MinIO's folder of certificates.
@@ -117,6 +121,13 @@ impl MinioServer {
             .into_iter()
             .find(|it| Some(it.id()) == imported_volume_id.as_deref());
         let suspect_policies = wide_policies::review(admin, &buckets, volume).await?;
+        if !self.folders.is_legacy {
+            let volume = self.takeover.as_ref().map(|it| &it.volume).or(volume);
+            let started =
+                directory::start(admin, &self.variables, self.directory_ca.clone(), volume);
+            let retries = Box::pin(started).await?;
+            self.directory_retries = retries;
+        }
         self.findings
             .extend(wide_policies::finding(&admin.metadata, suspect_policies).await?);
         for finding in self
@@ -142,7 +153,9 @@ impl MinioServer {
         mut settings: Settings,
     ) -> AbortOnDropHandle<()> {
         let (folders, mut known) = (Arc::new(self.folders), self.subfolders);
+        let directory_retries = self.directory_retries;
         AbortOnDropHandle::new(tokio::spawn(async move {
+            let _ends_with_this_task = directory_retries;
             loop {
                 tokio::time::sleep(SCAN_EVERY).await;
                 let folders = Arc::clone(&folders);

@@ -29,7 +29,9 @@ pub(super) struct StoredSettings {
 }
 
 pub(super) fn volume_settings(volume: &Volume) -> anyhow::Result<Variables> {
-    Ok(Variables::new(volume.settings()?).without_ignored())
+    let mut variables = Variables::new(volume.settings()?).without_ignored();
+    variables.remove(&[super::directory::PASSWORD]);
+    Ok(variables)
 }
 
 impl StoredSettings {

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_admin::DirectoryCheck;
 use holdfast_admin::maintenance::control::{Maintenance, load_worker_settings};
 use holdfast_admin::storage::drives::{DriveHost, DriveSet, RetireDrives};
 use holdfast_gateway::access::check_restored_key;
@@ -117,6 +118,10 @@ impl Worker {
             context.gateway.links.clone(),
             context.cluster.first_region.clone(),
         ));
+        workers.start(DirectoryCheck {
+            metadata: metadata.clone(),
+            issuers: Arc::clone(&context.gateway.issuers),
+        });
         start_cleanup(&workers, context, config);
         start_drills(&workers, context);
         let webhooks = start_webhooks(&workers, context, config);

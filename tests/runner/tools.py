@@ -54,6 +54,10 @@ DEBIAN = {
 }
 # Installing these packages would start a server.
 UNPACKED = {"nginx": "nginx", "docker-registry": "docker-registry", "etcd": "etcd-server", "mariadb-s3": "mariadb-plugin-s3", "prometheus": "prometheus"}
+UNPACKED["slapd"] = "slapd ldap-utils libldap-2.5-0 libltdl7 libodbc2 libsasl2-2 libwrap0"
+UNPACKED["samba"] = ("samba samba-ad-provision samba-common samba-common-bin samba-dsdb-modules samba-libs samba-vfs-modules tdb-tools winbind "
+                     "libldb2 liblmdb0 libtalloc2 libtdb1 libtevent0 libwbclient0 python3-dnspython python3-ldb python3-samba python3-talloc python3-tdb "
+                     "libavahi-client3 libavahi-common3 libcups2 libjansson4 libpopt0 libpython3.11 liburing2")
 CONDA = {
     "caddy": "caddy=2.11.2",
     "kubelets": "kubernetes-node=1.34.3 coredns=1.8.4",
@@ -170,12 +174,13 @@ def debian_packages(signs: str, packages: str) -> None:
         run("apt-get", "install", "-qy", "--no-install-recommends", "-oDPkg::Lock::Timeout=600", *packages.split())
 
 
-def unpack(folder: Path, package: str) -> None:
+def unpack(folder: Path, packages: str) -> None:
     folder.mkdir()
     with cache.locked("apt"):
         update_package_lists()
-        run("apt-get", "download", "-q", package, cwd=folder)
-    run("dpkg-deb", "-x", *folder.glob("*.deb"), folder)
+        run("apt-get", "download", "-q", *packages.split(), cwd=folder)
+    for file in list(folder.glob("*.deb")):
+        run("dpkg-deb", "-x", file, folder)
 
 
 def install_uv(folder: Path) -> None:

@@ -10,6 +10,7 @@ pub mod bucket_name;
 pub mod change;
 pub mod history;
 pub mod id;
+pub mod ldap;
 pub mod links;
 pub mod notification;
 pub mod oidc;

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::changes::BindPasswordRequest;
 use holdfast_admin_api::iam::entities::{EntityKind, EntityView};
 
 use super::Run;
 use super::file::KeyEntry;
 use super::plan::Cluster;
-use super::plan::iam::note_name;
+use super::plan::iam::{directory_note, note_name};
 use super::plan::keys::user_note_name;
 
 impl Run<'_> {
@@ -54,7 +55,26 @@ impl Run<'_> {
                 .await?;
             cluster.account_limits.insert(name, limits);
         }
+        self.compare_bind_passwords(cluster).await?;
         self.read_keys(cluster).await
+    }
+
+    async fn compare_bind_passwords(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        for entry in self.file.ldap.clone() {
+            let note = directory_note(&entry);
+            let Some(bind_password) = entry
+                .bind_password
+                .filter(|_| cluster.entity(&note).is_some())
+            else {
+                continue;
+            };
+            let compare = api::CompareBindPassword::new().account(entry.account);
+            let request = compare.with(&BindPasswordRequest { bind_password });
+            if !self.get(request).await?.is_equal {
+                cluster.outdated_passwords.push(note);
+            }
+        }
+        Ok(())
     }
 
     async fn read_keys(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -122,7 +142,7 @@ impl Run<'_> {
                 || notes.any(|it| it.split('/').nth(2) == Some(&kind))
         };
         kinds.extend(
-            [EntityKind::Role, EntityKind::OidcProvider]
+            [EntityKind::Role, EntityKind::OidcProvider, EntityKind::Ldap]
                 .into_iter()
                 .filter(is_used),
         );

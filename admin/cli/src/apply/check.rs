@@ -101,8 +101,8 @@ impl Admin {
                 found.push(remark(format!("account {}", account.name), NOT_IN_FILE));
             }
         }
-        use EntityKind::{Group, OidcProvider, Policy, Role, User};
-        for kind in [User, Group, Role, OidcProvider, Policy] {
+        use EntityKind::{Group, Ldap, OidcProvider, Policy, Role, User};
+        for kind in [User, Group, Role, OidcProvider, Ldap, Policy] {
             for entity in self.all_entities(kind, Some(&account.id)).await?.entities {
                 let (key, what) = (
                     key(&kind.to_string(), &entity.name),

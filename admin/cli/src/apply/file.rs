@@ -7,6 +7,7 @@
 mod history;
 mod iam;
 mod keys;
+mod ldap;
 mod links;
 mod regions;
 mod retention;
@@ -43,6 +44,7 @@ use toml::Spanned;
 use self::iam::IamPolicyEntry;
 pub(super) use self::iam::{AccountEntry, HolderEntry};
 pub(super) use self::keys::KeyEntry;
+pub(super) use self::ldap::LdapEntry;
 pub(super) use self::links::LinkEntry;
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
@@ -70,6 +72,7 @@ pub(super) struct ClusterFile {
     pub(super) iam_policy: Vec<IamPolicyEntry>,
     pub(super) role: Vec<RoleEntry>,
     pub(super) oidc_provider: Vec<ProviderEntry>,
+    pub(super) ldap: Vec<LdapEntry>,
     pub(super) check: CheckEntry,
     /// Warnings about prefixes and parts of access policies that are unlikely to match, judging by
     /// their text alone.
@@ -346,6 +349,7 @@ impl ClusterFile {
                 reason: format!("the file describes nothing. For example:\n\n{SAMPLE}"),
             });
         }
+        file.locate_directories();
         file.check(text)?;
         let bucket_warnings = file.bucket.iter().flat_map(BucketEntry::prefix_warnings);
         let policy_warnings = file.policy.iter().flat_map(PolicyEntry::prefix_warnings);

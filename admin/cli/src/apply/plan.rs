@@ -79,6 +79,8 @@ pub(super) struct Cluster {
     pub(super) links: Option<Vec<LinkView>>,
     /// The links that have the file's access key but a different secret.
     pub(super) outdated_secrets: Vec<String>,
+    /// The note names of the directories that lack the file's bind password.
+    pub(super) outdated_passwords: Vec<String>,
     /// `None` if the file has no `[[webhook]]` and no events.
     pub(super) webhooks: Option<Vec<WebhookView>>,
     /// The webhooks that lack the file's token.

@@ -66,12 +66,21 @@ fn providers(facts: &Facts) -> Vec<Finding> {
     let mut by_provider = BTreeMap::new();
     for (process, reported) in reports {
         for it in reported {
-            let entry = by_provider.entry((it.account, &it.name));
+            let entry = by_provider.entry((it.account, &it.name, it.is_directory));
             let (_, processes) = entry.or_insert_with(|| (&it.cause, Vec::new()));
             processes.push(process_label(facts, process));
         }
     }
-    let findings = by_provider.into_iter().map(|((account, name), (cause, processes))| {
+    let findings = by_provider.into_iter().map(|((account, name, is_directory), (cause, processes))| {
+        if is_directory {
+            return Finding::new(
+                Warning,
+                Code::IdentityProviderFailing,
+                format!("in account {account}, {} can't fully use the directory: {cause}", format_names(&processes)),
+                "While none of its servers works, sign-ins fail, and people who have left keep their access. Existing sessions continue.",
+                format!("Check the server, the network to it, and the settings in `holdfast admin iam ldap show --account {account}`."),
+            );
+        }
         Finding::new(
             Warning,
             Code::IdentityProviderFailing,

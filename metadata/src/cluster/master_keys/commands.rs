@@ -66,6 +66,7 @@ pub(super) async fn retire_key_if(
             wraps
                 || blobs::is_any_wrapped_by(tx, key).await?
                 || keys::is_any_sealed_by(tx, key).await?
+                || crate::identity::directory::is_any_sealed_by(tx, key).await?
         }
     };
     if is_used {

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
 use crate::identity::keys::fingerprints::{self, convert_to_slow};
 use crate::identity::secrets::resealing::{self, reseal};
-use crate::identity::{SecretsReport, keys};
+use crate::identity::{SecretsReport, directory, keys};
 use crate::links::registry;
 use crate::model::AccessKey;
 
@@ -78,6 +78,7 @@ impl Metadata {
             return Ok(0);
         };
         if run_query!(self.reader, resealing::pending(&secrets, &master_key))?.is_empty()
+            && run_query!(self.reader, directory::not_sealed_by(&secrets, &master_key))?.is_empty()
             && run_query!(self.reader, registry::not_sealed_by(&secrets, &master_key))?.is_empty()
         {
             return Ok(0);
