@@ -105,7 +105,8 @@ impl Bucket {
 
     /// Returns whether an object in this bucket may share bytes with an object in `other`. A bucket
     /// that is confined to certain regions shares bytes only within itself. Another bucket could
-    /// later be replicated to some other region, and would take the shared bytes there.
+    /// later be replicated to some other region, and would take the shared bytes there. A cache
+    /// is always confined, and relies on this: no backup holds the bytes that it drops.
     pub fn shares_with(&self, other: &Self) -> bool {
         self.id == other.id || self.regions.is_empty() && other.regions.is_empty()
     }

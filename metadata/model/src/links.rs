@@ -5,6 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The access key of a link that has none, so that its requests are not signed.
+pub const NO_KEY: &str = "-";
+
 /// The phase of an import, which determines the worker's next task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

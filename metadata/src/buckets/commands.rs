@@ -99,6 +99,11 @@ impl Apply for CreateBucket {
 #[command]
 pub async fn delete_bucket(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     let (BucketId(bucket), notification) = lock_with_notification(tx, name).await?;
+    let row = crate::buckets::queries::of_id(tx, BucketId(bucket)).await?;
+    // No client can empty a cache, so `BucketNotEmpty` would be misleading.
+    if let Some(cache) = row.as_ref().filter(|it| it.mode.is_cache()) {
+        cache.check_allows(Capability::Deletion)?;
+    }
     let remaining_version = tx
         .fetch_one(
             "SELECT sequence FROM versions WHERE bucket_id = $1 LIMIT 1",
@@ -108,7 +113,7 @@ pub async fn delete_bucket(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     if remaining_version.is_some() {
         return Err(MetadataError::BucketNotEmpty);
     }
-    if let Some(row) = crate::buckets::queries::of_id(tx, BucketId(bucket)).await? {
+    if let Some(row) = row {
         row.check_allows(Capability::Deletion)?;
         routes::replace(tx, &row, &[], |_| true).await?;
     }
@@ -168,6 +173,9 @@ pub async fn confine_bucket(tx: &mut Tx<'_>, bucket: &str, mut regions: Vec<Regi
     regions.sort();
     regions.dedup();
     let bucket = lock_exclusive(tx, bucket).await?;
+    if bucket.mode.is_cache() && regions != bucket.regions {
+        bucket.check_allows(Capability::Confinement)?;
+    }
     let is_still_allowed = |region: &Region| regions.contains(region);
     let keeps_all_regions =
         !bucket.regions.is_empty() && bucket.regions.iter().all(is_still_allowed);

@@ -1,9 +1,9 @@
 //! A bucket's *mode*: the special features that it uses, and which other features they rule out.
 //!
 //! A bucket may have a *base*, from which it reads the objects that it has no rows for. The base is
-//! another bucket's snapshot (the bucket is then a *fork*), or the source of a running import. A
-//! bucket has *history* if it keeps old states for snapshots, and *routes* if it replicates to
-//! other buckets.
+//! another bucket's snapshot (the bucket is then a *fork*), or the source of a running import or of
+//! a cache. A bucket has *history* if it keeps old states for snapshots, and *routes* if it
+//! replicates to other buckets.
 //!
 //! The mode is stored in `buckets.history_flags`, and changes under the bucket's exclusive lock.
 
@@ -32,6 +32,7 @@ pub(crate) enum BaseMode {
     Fork = 4,
     DeletingFork = 8,
     Import = 16,
+    Cache = 256,
 }
 
 /// The state of a bucket's history. The values are the stored bits.
@@ -64,6 +65,11 @@ impl BucketMode {
         matches!(self.base, BaseMode::Import)
     }
 
+    /// Whether the bucket is a cache of a bucket in another store.
+    pub const fn is_cache(self) -> bool {
+        matches!(self.base, BaseMode::Cache)
+    }
+
     /// Whether writes save the key's previous state, for snapshots.
     pub const fn has_history(self) -> bool {
         !matches!(self.history, HistoryMode::Off)
@@ -80,7 +86,13 @@ impl BucketMode {
 
     pub(crate) fn from_bits(bits: Option<u64>) -> Self {
         let has = |mask: u64| bits.unwrap_or(0) & mask == mask;
-        let mut bases = [BaseMode::Fork, BaseMode::DeletingFork, BaseMode::Import].into_iter();
+        let mut bases = [
+            BaseMode::Fork,
+            BaseMode::DeletingFork,
+            BaseMode::Import,
+            BaseMode::Cache,
+        ]
+        .into_iter();
         let mut histories = [HistoryMode::Full, HistoryMode::On].into_iter();
         Self {
             base: bases.find(|it| has(*it as u64)).unwrap_or_default(),
@@ -131,10 +143,16 @@ impl Bucket {
                 "bucket {name} can't {what} during its import: see `holdfast admin import status {name}`"
             )))
         };
+        let cache_error = |what: &str| {
+            Err(MetadataError::Conflict(format!(
+                "bucket {name} is a cache, so it can't {what}: use an ordinary bucket"
+            )))
+        };
         match (capability, mode.base) {
             (C::Import, B::None | B::Import) if !mode.has_history() && !mode.has_routes => Ok(()),
             (C::Import, _) => {
-                let reason = "has history or replication to another bucket, or is a fork";
+                let reason =
+                    "has history or replication to another bucket, or is a fork or a cache";
                 Err(self.not_importable(reason))
             }
             (C::Versioning, B::Fork | B::DeletingFork) => fork_error("versioning"),
@@ -149,6 +167,14 @@ impl Bucket {
             (C::SendReplicas, B::Import) => import_error("replicate to another bucket"),
             (C::ReceiveReplicas, B::Import) => import_error("receive replicas"),
             (C::Deletion, B::Import) => import_error("be deleted"),
+            (C::Versioning, B::Cache) => cache_error("have versioning"),
+            (C::Lifecycle, B::Cache) => cache_error("have lifecycle rules"),
+            (C::Confinement, B::Cache) => cache_error("leave its region"),
+            (C::History, B::Cache) => cache_error("have snapshots or history"),
+            (C::SendReplicas | C::ReceiveReplicas, B::Cache) => cache_error("be replicated"),
+            (C::Deletion, B::Cache) => Err(MetadataError::Conflict(format!(
+                "bucket {name} is a cache: delete it with `holdfast admin cache remove {name}`"
+            ))),
             // A fork passes this check for replication, but is rejected later because it has no
             // versioning.
             (_, B::None)
@@ -158,6 +184,21 @@ impl Bucket {
                 Ok(())
             }
         }
+    }
+
+    /// Fails if clients may not change the bucket's objects.
+    ///
+    /// # Errors
+    /// `Conflict` for a cache.
+    pub fn check_writable(&self) -> Result<()> {
+        if !self.mode.is_cache() {
+            return Ok(());
+        }
+        Err(MetadataError::Conflict(format!(
+            "bucket {} is a read-only cache of another store: write to an ordinary bucket, and replicate that over a \
+             link (`holdfast admin link add`)",
+            self.name
+        )))
     }
 
     pub(crate) fn not_importable(&self, reason: &str) -> MetadataError {
@@ -209,5 +250,8 @@ mod tests {
             );
             assert_eq!(mode.bits(), stored);
         }
+        let cache = BucketMode::from_bits(Some(256));
+        assert!(cache.is_cache() && !cache.is_importing());
+        assert_eq!(cache.bits(), Some(256));
     }
 }

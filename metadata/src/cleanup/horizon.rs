@@ -11,6 +11,9 @@
 //! start of the oldest unexpired backup. The same reasoning applies to the *journal*, the
 //! continuous backup of PostgreSQL on the drives: data is kept until the journal has recorded its
 //! removal.
+//!
+//! Backups don't hold the blobs that a cache has evicted. A week of its turnover would fill the
+//! drives, and restored metadata that misses them fetches their objects again.
 
 use holdfast_metadata_macros::query;
 use holdfast_types::mutant::{self, Mutant};
@@ -37,6 +40,16 @@ macro_rules! holds {
     };
 }
 
+/// The reasons for keeping data that apply to a deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holds {
+    All,
+    /// For the blobs that a cache has evicted.
+    ExceptBackups,
+    /// For a cache's blobs that can't be read any more. No fragment is deleted under this value.
+    None,
+}
+
 /// Returns the horizon. Garbage and strays due at or before this time may be deleted.
 pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64> {
     due_sooner_ms(tx, 0).await
@@ -45,6 +58,14 @@ pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64> {
 /// Returns the horizon with the grace period shortened by `sooner_ms`, or extended if that is
 /// negative. Data that a backup may need is still kept.
 pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64> {
+    due_under(tx, sooner_ms, Holds::All).await
+}
+
+/// Like [`due_sooner_ms`], with only these holds.
+pub(crate) async fn due_under(tx: &mut Tx<'_>, sooner_ms: i64, holds: Holds) -> Result<u64> {
+    if holds == Holds::None {
+        return Ok(u64::MAX);
+    }
     let now_ms = tx.trusted_ms();
     let sql = tx.dialect().pick(
         concat!(holds!(), "NULLIF($3, $3)"),
@@ -72,7 +93,7 @@ pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64
     {
         due_ms = due_ms.min(freed_before_ms(tx, pending_ms));
     }
-    if mutant::active(Mutant::IgnoreBackups) {
+    if holds == Holds::ExceptBackups || mutant::active(Mutant::IgnoreBackups) {
         return Ok(due_ms);
     }
     Ok(due_ms.min(row.number(1)?.saturating_sub(1)))

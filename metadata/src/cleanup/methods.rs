@@ -11,6 +11,7 @@ use holdfast_macros::boxed;
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
+use super::horizon::Holds;
 use super::queries;
 use crate::buckets::quota::fold::fold_usage;
 use crate::cleanup::sweep::{BeginSweeps, PackedSweepOutcome};
@@ -105,7 +106,45 @@ impl Metadata {
             region: region.clone(),
             sooner_ms,
             being_read,
+            holds: Holds::All,
         };
+        self.run_begin_sweeps(begin).await
+    }
+
+    /// Like `begin_sweeps`, for blobs from `due_evicted`. Backups don't hold them.
+    #[boxed]
+    pub async fn begin_evicted_sweeps(
+        &self,
+        blobs: BTreeSet<BlobId>,
+        region: &Region,
+        sooner_ms: i64,
+        being_read: Arc<BTreeSet<Uuid>>,
+    ) -> Result<BTreeMap<BlobId, SweepOutcome>> {
+        let begin = BeginSweeps {
+            blobs,
+            region: region.clone(),
+            sooner_ms,
+            being_read,
+            holds: Holds::ExceptBackups,
+        };
+        self.run_begin_sweeps(begin).await
+    }
+
+    /// Declares the blobs from `damaged_cached` dead once their objects are dropped, so that they
+    /// don't count as lost data. Their remaining fragments wait for the sweep.
+    #[boxed]
+    pub async fn give_up_cached(&self, blobs: BTreeSet<BlobId>) -> Result<()> {
+        let begin = BeginSweeps {
+            blobs,
+            region: self.inner.region.clone(),
+            sooner_ms: 0,
+            being_read: Arc::default(),
+            holds: Holds::None,
+        };
+        self.run(begin).await.map(drop)
+    }
+
+    async fn run_begin_sweeps(&self, begin: BeginSweeps) -> Result<BTreeMap<BlobId, SweepOutcome>> {
         let mut outcomes = BTreeMap::new();
         for (blob, begun) in self.run(begin).await? {
             let outcome = match begun {

@@ -12,7 +12,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId, Region};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-use super::horizon;
+use super::horizon::{self, Holds};
 use crate::cluster::marks;
 use crate::error::{MetadataError, Result};
 use crate::model::{
@@ -62,6 +62,25 @@ pub(crate) async fn due_garbage(
             Ok((garbage, row.truth(2)?))
         })
         .collect()
+}
+
+/// Returns the blobs after `after` that this region's caches have evicted, and that are due if the
+/// grace period is shortened by `sooner_ms`.
+#[query]
+pub async fn due_evicted(
+    tx: &mut Tx<'_>,
+    after: Option<BlobId>,
+    limit: usize,
+    sooner_ms: i64,
+) -> Result<BTreeSet<BlobId>> {
+    let due_ms = horizon::due_under(tx, sooner_ms, Holds::ExceptBackups).await?;
+    let after: &[u8] = after.as_ref().map_or(&[], |it| it.as_bytes());
+    let (is_only_region, region) = (!tx.has_regions(), tx.region.clone());
+    let sql = "SELECT blob_id FROM evicted_blobs WHERE blob_id > $1 AND not_before_ms <= $2 \
+               AND (region = $3 OR $4 = 1) ORDER BY blob_id LIMIT $5";
+    let page = values![after, due_ms, region.as_str(), is_only_region, limit];
+    let rows = tx.fetch(sql, page).await?;
+    rows.iter().map(|row| row.blob(0)).collect()
 }
 
 /// Returns the blobs that belonged to one of `versions`, among the garbage rows from `first` to

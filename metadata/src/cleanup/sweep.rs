@@ -24,7 +24,7 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
-use crate::cleanup::horizon;
+use crate::cleanup::horizon::{self, Holds};
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::objects::locks;
@@ -51,6 +51,7 @@ pub(crate) struct BeginSweeps {
     pub(crate) sooner_ms: i64,
     /// Versions that are being read. Their garbage is never due.
     pub(crate) being_read: Arc<BTreeSet<Uuid>>,
+    pub(crate) holds: Holds,
 }
 
 #[boxed]
@@ -62,7 +63,7 @@ impl Apply for BeginSweeps {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
         let locked = self.lock(tx).await?;
         let unreferenced = unreferenced(tx, &locked.live).await?;
-        let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
+        let due_ms = horizon::due_under(tx, self.sooner_ms, self.holds).await?;
         let (dying, overdue) = self.due_and_overdue(tx, &unreferenced, due_ms).await?;
         // Delete the due garbage rows of the blobs that stay live. Removing such a blob's last
         // reference adds a new row.
@@ -226,6 +227,7 @@ pub async fn finish_sweeps(tx: &mut Tx<'_>, blobs: BTreeSet<BlobId>) -> Result<(
     }
     writes.push(placements::DELETE_ALL.with(tx, values![&blobs, region.as_str()]));
     writes.push(DELETE_SWEPT_GARBAGE.with(tx, values![&blobs]));
+    writes.push(DELETE_SWEPT_EVICTED.with(tx, values![&blobs]));
     tx.run_sequentially(&writes).await
 }
 
@@ -281,6 +283,12 @@ static DROP_GARBAGE: ListSql = ListSql::new(
 static WITH_DEBTS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id FROM debts WHERE blob_id {IN_LIST} AND region = $2",
+);
+
+static DELETE_SWEPT_EVICTED: ListSql = ListSql::new(
+    BLOB,
+    "DELETE FROM evicted_blobs WHERE blob_id {IN_LIST} \
+     AND (SELECT 1 FROM placements WHERE placements.blob_id = evicted_blobs.blob_id LIMIT 1) IS NULL",
 );
 
 /// Keeps a blob's garbage rows while another region still has its fragments.

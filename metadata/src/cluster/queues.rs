@@ -37,11 +37,11 @@ pub enum Queue {
     Drills,
     /// Overwritten versions, kept for another region, that are due for a review.
     Fallbacks,
-    /// Garbage whose grace period has ended.
+    /// Garbage whose grace period has ended, or that a cache has left.
     Garbage,
     /// Buckets with snapshots, and their jobs.
     Histories,
-    /// Imports in any phase.
+    /// Imports in any phase, and caches.
     Imports,
     /// Drives that are draining or were just removed.
     LeavingDrives,
@@ -80,10 +80,12 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Drills, "EXISTS (SELECT 1 FROM settings WHERE name = 'drill-request/' || own_region AND value <> '')"),
     (Queue::Fallbacks, "(SELECT MIN(due_ms) FROM fallbacks WHERE due_ms >= fallbacks_floor) <= now_ms"),
     (Queue::Garbage, "(SELECT MIN(not_before_ms) FROM garbage WHERE not_before_ms >= garbage_floor) <= trusted_ms"),
+    (Queue::Garbage, "(SELECT MIN(bucket_id) FROM evicted_blobs) IS NOT NULL"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM histories) IS NOT NULL"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM kept_versions) IS NOT NULL"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM forks) IS NOT NULL"),
     (Queue::Imports, "EXISTS (SELECT 1 FROM imports)"),
+    (Queue::Imports, "EXISTS (SELECT 1 FROM caches)"),
     (Queue::LeavingDrives, "EXISTS (SELECT 1 FROM drives WHERE duty = 'draining' \
         OR duty = 'removed' AND duty_since_ms > now_ms - 60000)"),
     (Queue::Lifecycle, "(SELECT MIN(lifecycle_due_ms) FROM versions \

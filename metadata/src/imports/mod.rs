@@ -19,6 +19,7 @@
 //!   local change from before that is a conflict too.
 
 pub(crate) mod at_finish;
+pub mod caches;
 pub(crate) mod earlier_tags;
 pub(crate) mod jobs;
 mod methods;

@@ -8,7 +8,7 @@ use holdfast_metadata_macros::{command, query};
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
-use super::overrides;
+use super::{caches, overrides};
 use crate::buckets;
 use crate::error::{MetadataError, Result};
 use crate::model::{
@@ -41,7 +41,7 @@ pub(crate) async fn find_slot(
     let WriteTarget { bucket, key, .. } = target;
     let is_overridden = overrides::exists(tx, bucket.id, key, &id.0).await?
         && !mutant::active(Mutant::ImportDeleted);
-    if !bucket.mode.is_importing() || is_overridden {
+    if !(bucket.mode.is_importing() || bucket.mode.is_cache()) || is_overridden {
         return Err(MetadataError::SourceChanged);
     }
     if bucket.versioning == Versioning::Unversioned && !id.is_null() {
@@ -156,12 +156,15 @@ pub async fn has_deferred_lock(tx: &mut Tx<'_>, version: &Version) -> Result<boo
 
 /// Removes an outdated copy, ignoring its object lock. That lock came from the source, because a
 /// lock that a client sets locally creates an override.
-async fn remove(
+pub(super) async fn remove(
     tx: &mut Tx<'_>,
     target: WriteTarget<'_>,
     mut outdated: ExistingVersion,
 ) -> Result<()> {
     outdated.lock = Default::default();
+    if target.bucket.mode.is_cache() {
+        caches::record_eviction(tx, target.bucket, &outdated.uid).await?;
+    }
     KeyChange::apply(tx, target, Kind::Retract(&outdated)).await
 }
 

@@ -140,10 +140,11 @@ pub async fn remove_link(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     writes::replace_version(tx, None).await?;
     hold(tx, name).await?;
     let sql = "SELECT name FROM buckets WHERE bucket_id IN \
-               (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1) LIMIT 1";
+               (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1 \
+               UNION SELECT bucket_id FROM caches WHERE link = $1) LIMIT 1";
     if let Some(row) = tx.fetch_one(sql, values![name]).await? {
         return Err(MetadataError::conflict(format!(
-            "bucket {} uses link {name} for an import, a mirror or a replication rule",
+            "bucket {} uses link {name} for an import, a cache, a mirror or a replication rule",
             row.str(0)?
         )));
     }

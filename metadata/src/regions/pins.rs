@@ -10,7 +10,10 @@
 //!
 //! The stored progress records which blobs have arrived. A copy can be damaged later, so the query
 //! `pins` checks for damage.
+//!
+//! In a bucket that caches another store, the objects come from that store: see [`cached`].
 
+pub(crate) mod cached;
 mod methods;
 pub(crate) mod steps;
 
@@ -20,6 +23,7 @@ use holdfast_types::{BlobId, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::cached::CachePin;
 pub use self::steps::{PinJob, PinWindow};
 use crate::buckets;
 use crate::buckets::queries::of_id;
@@ -99,7 +103,7 @@ struct Progress {
 ///
 /// # Errors
 /// `NoSuchBucket`, `Conflict`.
-#[command(keeps_settings)]
+#[command]
 pub async fn create_pin(tx: &mut Tx<'_>, key: PinKey, seconds: u64) -> Result<PinStatus> {
     let PinKey {
         region,
@@ -142,6 +146,9 @@ pub async fn create_pin(tx: &mut Tx<'_>, key: PinKey, seconds: u64) -> Result<Pi
         ..Progress::default()
     };
     let expires_ms = now_ms + seconds * 1000;
+    if bucket.mode.is_cache() {
+        cached::set_expiry(tx, bucket.id, id, expires_ms).await?;
+    }
     tx.execute(
         "INSERT INTO pins (pin_id, bucket_id, region, prefix, name, expires_ms, is_settled, progress) \
          VALUES ($1, $2, $3, $4, $5, $6, 0, $7) ON CONFLICT (pin_id) DO UPDATE SET expires_ms = $6, is_settled = 0, progress = $7",
@@ -188,7 +195,11 @@ impl Progress {
 /// `NoSuchBucket`.
 #[command]
 pub async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
-    let id = key.id(buckets::commands::lock_shared(tx, &key.bucket).await?.id);
+    let bucket = buckets::commands::lock_shared(tx, &key.bucket).await?;
+    let id = key.id(bucket.id);
+    if bucket.mode.is_cache() {
+        cached::set_expiry(tx, bucket.id, id, 0).await?;
+    }
     let sql = "UPDATE pins SET expires_ms = 0 WHERE pin_id = $1 AND expires_ms > $2";
     let now_ms = tx.now_ms();
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)
@@ -235,7 +246,7 @@ const fn is_settled(state: PinState) -> bool {
 }
 
 /// Adjusts a pin's status for damaged copies. The pin is `Copying` again if repair can rebuild them
-/// from another region, and otherwise `Lost`.
+/// from another region or a cache fetches them again, and otherwise `Lost`.
 async fn subtract_damage(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -250,7 +261,7 @@ async fn subtract_damage(
     let damaged = damage.in_view(tx, &view, &pin.region, prefix).await?;
     let intact_bytes = pin.bytes.saturating_sub(damaged.bytes);
     pin.ready_bytes = pin.ready_bytes.min(intact_bytes);
-    if damaged.lacks_source {
+    if damaged.lacks_source && !bucket.mode.is_cache() {
         pin.state = PinState::Lost;
     } else if !damaged.is_intact && pin.state != PinState::Lost {
         pin.state = PinState::Copying;

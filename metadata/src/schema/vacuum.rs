@@ -10,7 +10,7 @@ use crate::sql::Dialect;
 
 /// Tables that grow with the objects, or that every write passes through. `journal_queue` has
 /// settings of its own.
-const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,demand_copies,garbage,heads,history,\
+const LARGE_OR_BUSY: &str = "blobs,cached_objects,changed_blobs,changes,debts,deleted_keys,demand_copies,garbage,heads,history,\
      import_seen,kept_versions,link_queue,link_receipts,object_parts,outcomes,owed_copies,parts,placements,samples,\
      set_members,slices,strays,uploads,usage_deltas,versions";
 

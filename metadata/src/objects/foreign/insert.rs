@@ -131,6 +131,9 @@ impl Apply for InsertForeign {
                     lock: import_position.lock,
                 };
                 imports::seen::refresh(tx, &target, &foreign.version_id, &seen).await?;
+                if bucket.mode.is_cache() {
+                    imports::caches::record_copy(tx, target, &uid, content.size).await?;
+                }
                 content.lock =
                     imports::place::defer_compliance(tx, &target, &uid, import_position.lock)
                         .await?;

@@ -154,6 +154,9 @@ impl<'c> KeyChange<'c> {
             return Err(MetadataError::Overtaken);
         }
         let bucket = target.bucket;
+        if !matches!(kind, Kind::Adopt(..) | Kind::Retract(_)) {
+            bucket.check_writable()?;
+        }
         let (mut checksummed_json, mut classes, mut copies) = (String::new(), None, None);
         let (mut removed, mut removed_lock) = (None, None);
         match kind {

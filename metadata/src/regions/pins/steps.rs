@@ -88,7 +88,8 @@ impl PinJob {
     }
 }
 
-/// Returns the pins in this handle's region that have pending work, with ended pins first.
+/// Returns the pins in this handle's region that have pending work, with ended pins first. The pins
+/// of caches are left out.
 ///
 /// # Errors
 /// If the database fails.
@@ -97,7 +98,7 @@ pub async fn pin_jobs(tx: &mut Tx<'_>) -> Result<Vec<PinJob>> {
     let region = &tx.region.clone();
     let sql = "SELECT pin_id, prefix, progress, CASE WHEN expires_ms > $2 THEN bucket_id END FROM pins WHERE region = $1 \
                AND (is_settled = 0 OR expires_ms <= $2 OR (SELECT 1 FROM buckets WHERE buckets.bucket_id = pins.bucket_id) IS NULL) \
-               ORDER BY expires_ms";
+               AND (SELECT 1 FROM caches WHERE caches.bucket_id = pins.bucket_id) IS NULL ORDER BY expires_ms";
     let (now_ms, mut jobs) = (tx.trusted_ms(), Vec::new());
     let mut buckets_by_id = BTreeMap::from([(None, None)]);
     for row in tx.fetch(sql, values![region.as_str(), now_ms]).await? {
