@@ -12,7 +12,7 @@
 mod backfill;
 mod batch;
 mod copy_blob;
-mod demand;
+pub(crate) mod demand;
 mod helper;
 mod lane;
 mod offers;

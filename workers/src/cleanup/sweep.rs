@@ -13,8 +13,9 @@
 //!
 //! Fragments that are unknown to the metadata are left to `healing/inventory.rs`.
 //!
-//! Deleted data is kept for a grace period, or only for seconds while drives are low on space. It
-//! is always kept while a download reads its version. See the `policy` module.
+//! Deleted data is kept for a grace period, or only for seconds while drives are low on space or
+//! if a cache has evicted it. It is always kept while a download reads its version. See the `policy`
+//! module.
 
 mod policy;
 
@@ -43,6 +44,7 @@ pub struct Sweeper {
     region: Region,
     sweep_policy: Option<SweepPolicy>,
     cursor: Option<Garbage>,
+    evicted_cursor: Option<BlobId>,
     /// Drives that an operator removed. Their fragments can't be deleted and don't need to be.
     removed_drives: BTreeSet<DriveId>,
     swept_blobs: u64,
@@ -70,6 +72,7 @@ impl Sweeper {
             region,
             sweep_policy: None,
             cursor: None,
+            evicted_cursor: None,
             removed_drives: BTreeSet::new(),
             swept_blobs: 0,
             blocked_this_round: 0,
@@ -106,6 +109,27 @@ impl Sweeper {
             own_rows.retain(|row| !needed.contains(&row.blob));
         }
         Ok(own_rows)
+    }
+
+    /// Sweeps a page of the blobs that caches have evicted. Returns whether the page had any.
+    async fn sweep_evicted(&mut self, cutoff: &Cutoff) -> Result<bool, WorkError> {
+        let (after, sooner_ms) = (self.evicted_cursor, cutoff.grace_reduction_ms());
+        let due = self.metadata.due_evicted(after, self.own_batch, sooner_ms);
+        let due = due.await?;
+        self.evicted_cursor = due.last().copied();
+        if due.is_empty() {
+            return Ok(false);
+        }
+        self.load_removed_drives().await?;
+        self.sweep_all(due, cutoff).await?;
+        Ok(true)
+    }
+
+    async fn load_removed_drives(&mut self) -> Result<(), MetadataError> {
+        let records = self.metadata.drive_records().await?.into_iter();
+        let removed = records.filter(|record| record.duty == DriveDuty::Removed);
+        self.removed_drives = removed.map(|record| record.id).collect();
+        Ok(())
     }
 
     /// Sweeps the blobs as one batch. If a damaged row makes a batch fail, the batch is halved
@@ -146,11 +170,17 @@ impl Sweeper {
     ) -> Result<(), MetadataError> {
         let (grace_reduction_ms, being_read) =
             (cutoff.grace_reduction_ms(), Arc::clone(&cutoff.being_read));
-        let begun = self
-            .metadata
-            .begin_sweeps(blobs, &self.region, grace_reduction_ms, being_read);
+        let (metadata, region) = (&self.metadata, &self.region);
+        let begun = if cutoff.is_for_evicted {
+            let begun =
+                metadata.begin_evicted_sweeps(blobs, region, grace_reduction_ms, being_read);
+            begun.await?
+        } else {
+            let begun = metadata.begin_sweeps(blobs, region, grace_reduction_ms, being_read);
+            begun.await?
+        };
         let (mut finished, mut dead) = (BTreeSet::new(), Vec::new());
-        for (blob, outcome) in begun.await? {
+        for (blob, outcome) in begun {
             match outcome {
                 // The blob is still in use. Its due rows were removed.
                 SweepOutcome::Referenced => {}
@@ -226,11 +256,13 @@ impl Worker for Sweeper {
             BATCH_OF_OTHER_REGIONS
         };
         if has_own_rows {
-            let records = self.metadata.drive_records().await?.into_iter();
-            let removed = records.filter(|record| record.duty == DriveDuty::Removed);
-            self.removed_drives = removed.map(|record| record.id).collect();
+            self.load_removed_drives().await?;
         }
         let Some((last, _)) = due.last().cloned() else {
+            // Only a policy knows the running reads, without which nothing may be swept early.
+            if self.sweep_policy.is_some() && self.sweep_evicted(&cutoff.for_evicted()).await? {
+                return Ok(Progress::Busy);
+            }
             self.cursor = None;
             self.blocked_last_round = std::mem::take(&mut self.blocked_this_round);
             return Ok(Progress::Idle);

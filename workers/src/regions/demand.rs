@@ -9,8 +9,8 @@
 //! that is chosen for eviction. Each policy has a *budget* of bytes for copies on demand.
 
 mod pins;
-mod plan;
-mod read_counts;
+pub(crate) mod plan;
+pub(crate) mod read_counts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -233,7 +233,7 @@ async fn confirm_full_copies(
 ) -> Result<BTreeMap<BlobId, Region>, MetadataError> {
     let deadline = Instant::now() + CONFIRM_DEADLINE;
     let check = |victim: Victim| async move {
-        let result = timeout_at(deadline, blobs.has_all_fragments(&victim.full_copy)).await;
+        let result = timeout_at(deadline, blobs.has_all_fragments(&victim.copy)).await;
         (victim, result.unwrap_or(false))
     };
     let mut results = stream::iter(victims)
@@ -241,9 +241,9 @@ async fn confirm_full_copies(
         .buffer_unordered(CONFIRMED_AT_ONCE);
     let (mut holders, mut kept_victims) = (BTreeMap::new(), BTreeMap::new());
     while let Some((victim, is_complete)) = results.next().await {
-        let blob = victim.full_copy.blob;
+        let blob = victim.copy.blob;
         if is_complete {
-            holders.insert(blob, victim.full_copy.placement.region);
+            holders.insert(blob, victim.copy.placement.region);
         } else {
             kept_victims.insert(blob, metadata.now_ms());
         }
@@ -285,7 +285,7 @@ async fn evictable(
             victims.push(Victim {
                 len: copy.len,
                 read_ms,
-                full_copy: holder.clone(),
+                copy: holder.clone(),
             });
         }
     }

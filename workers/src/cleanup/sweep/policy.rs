@@ -39,6 +39,8 @@ pub(crate) struct Cutoff {
     /// not in `being_read`. A negative value means that it must be extended.
     grace_slack_ms: i64,
     is_space_low: bool,
+    /// Whether the cutoff is for the blobs that caches have evicted.
+    pub(super) is_for_evicted: bool,
     /// The versions that are being read and must be kept.
     pub(super) being_read: Arc<BTreeSet<Uuid>>,
 }
@@ -75,6 +77,7 @@ impl SweepPolicy {
             taken_at: taken,
             grace_slack_ms: grace_slack_ms(self.grace, local_reads.oldest_unlisted),
             is_space_low: true,
+            is_for_evicted: false,
             being_read: Arc::new(
                 local_reads
                     .versions
@@ -123,7 +126,18 @@ impl Cutoff {
             taken_at: Instant::now(),
             grace_slack_ms: i64::MAX,
             is_space_low: false,
+            is_for_evicted: false,
             being_read: Arc::default(),
+        }
+    }
+
+    /// Returns the cutoff for the blobs that caches have evicted. They are kept only for running
+    /// reads.
+    pub(super) fn for_evicted(&self) -> Self {
+        Self {
+            is_for_evicted: true,
+            being_read: Arc::clone(&self.being_read),
+            ..*self
         }
     }
 
@@ -134,7 +148,7 @@ impl Cutoff {
         let grace_reduction_ms = self
             .grace_slack_ms
             .saturating_sub(millis(self.taken_at.elapsed()));
-        match self.is_space_low {
+        match self.is_space_low || self.is_for_evicted {
             true => grace_reduction_ms,
             false => grace_reduction_ms.min(0),
         }

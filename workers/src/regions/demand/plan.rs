@@ -1,4 +1,5 @@
-//! Decides which of a region's cached copies to evict for which new blobs. Does no I/O.
+//! Decides which of a region's cached copies to evict for which new blobs. Does no I/O. A bucket
+//! that caches another store uses the same rule for its objects.
 //!
 //! A blob is cached after a number of reads from another region. It evicts only copies that have
 //! not been read since the first of those reads. Plain LRU would evict every copy just before its
@@ -17,16 +18,19 @@ use holdfast_types::{BlobId, BlobLocation};
 /// much.
 const SKEW_MS: u64 = REPORT_INTERVAL.as_millis() as u64;
 
+/// The size of a cache.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Space {
-    pub(super) used_bytes: u64,
-    pub(super) budget_bytes: u64,
+pub struct Space {
+    /// The size of its present and pending copies.
+    pub used_bytes: u64,
+    /// The limit of that size.
+    pub budget_bytes: u64,
 }
 
 impl Space {
     /// Returns whether all blobs fit without eviction. Blobs larger than the entire budget are
     /// ignored, because they are never copied.
-    pub(super) fn fits_all(self, wanted: &[WantedBlob]) -> bool {
+    pub fn fits_all(self, wanted: &[WantedBlob]) -> bool {
         let lens = wanted.iter().map(|it| it.len);
         self.fits(lens.filter(|len| *len <= self.budget_bytes).sum())
     }
@@ -37,7 +41,7 @@ impl Space {
 
     /// Subtracts the sizes of `victims`, in order, until `len` more bytes fit. Stops at a victim
     /// that was read at or after `before_ms`. Returns the number of victims to evict.
-    fn free(&mut self, len: u64, victims: &[Victim], before_ms: u64) -> usize {
+    fn free<C>(&mut self, len: u64, victims: &[Victim<C>], before_ms: u64) -> usize {
         let mut count = 0;
         for victim in victims {
             if self.fits(len) || victim.read_ms >= before_ms {
@@ -52,42 +56,60 @@ impl Space {
 
 /// A blob that was read often enough to be cached, or that is pinned.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct WantedBlob {
-    pub(super) blob: BlobId,
-    pub(super) len: u64,
+pub struct WantedBlob {
+    /// Its id.
+    pub blob: BlobId,
+    /// Its length.
+    pub len: u64,
     /// Time of the first of the reads that qualified the blob. It is `u64::MAX` for a pinned blob,
     /// which may evict any candidate.
-    pub(super) first_ms: u64,
+    pub first_ms: u64,
 }
 
 /// A cached copy that may be evicted.
 #[derive(Debug)]
-pub(super) struct Victim {
-    pub(super) len: u64,
-    pub(super) read_ms: u64,
-    /// The location of the blob's full copy in another region.
-    pub(super) full_copy: BlobLocation,
+pub struct Victim<C = BlobLocation> {
+    /// Its length.
+    pub len: u64,
+    /// The time of its last read.
+    pub read_ms: u64,
+    /// Identifies it. For a copy on demand, this is the blob's full copy in another region.
+    pub copy: C,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Evictable {
+/// One page of a cache's coldest copies.
+#[derive(Debug)]
+pub struct Evictable<C = BlobLocation> {
     /// Eviction candidates, coldest first.
-    pub(super) victims: Vec<Victim>,
+    pub victims: Vec<Victim<C>>,
     /// Whether the cache has more copies than the page from which `victims` were taken.
-    pub(super) is_partial: bool,
+    pub is_partial: bool,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Plan {
-    pub(super) drop: Vec<Victim>,
-    pub(super) queue: BTreeSet<BlobId>,
+impl<C> Default for Evictable<C> {
+    fn default() -> Self {
+        Self {
+            victims: Vec::new(),
+            is_partial: false,
+        }
+    }
+}
+
+/// The changes to a cache.
+#[derive(Debug)]
+pub struct Plan<C = BlobLocation> {
+    /// The copies to evict.
+    pub drop: Vec<Victim<C>>,
+    /// The blobs to copy.
+    pub queue: BTreeSet<BlobId>,
     /// Blobs that need more space than this page of victims frees.
-    pub(super) retry: Vec<WantedBlob>,
+    pub retry: Vec<WantedBlob>,
 }
 
-impl Plan {
-    pub(super) fn new(mut space: Space, wanted: &[WantedBlob], evictable: Evictable) -> Self {
-        let (mut plan, mut victims) = (Self::default(), evictable.victims);
+impl<C> Plan<C> {
+    /// Admits the `wanted` blobs in order, as far as they fit or may evict.
+    pub fn new(mut space: Space, wanted: &[WantedBlob], evictable: Evictable<C>) -> Self {
+        let (mut queue, mut retry, mut victims) = (BTreeSet::new(), Vec::new(), evictable.victims);
         let mut dropped = victims.partition_point(|it| it.read_ms == RELEASED_MS);
         let released_bytes = victims[..dropped].iter().map(|it| it.len).sum();
         space.used_bytes = space.used_bytes.saturating_sub(released_bytes);
@@ -101,17 +123,20 @@ impl Plan {
             let count = freed.free(wanted.len, &victims[dropped..], before_ms);
             if freed.fits(wanted.len) {
                 freed.used_bytes += wanted.len;
-                plan.queue.insert(wanted.blob);
+                queue.insert(wanted.blob);
             } else if evictable.is_partial && dropped + count == victims.len() {
-                plan.retry.push(*wanted);
+                retry.push(*wanted);
             } else {
                 continue;
             }
             (space, dropped) = (freed, dropped + count);
         }
         victims.truncate(dropped);
-        plan.drop = victims;
-        plan
+        Self {
+            drop: victims,
+            queue,
+            retry,
+        }
     }
 }
 
@@ -138,7 +163,7 @@ mod tests {
         let victim = |number: u64| Victim {
             len: 10,
             read_ms: number * 10_000,
-            full_copy: full_copy.clone(),
+            copy: full_copy.clone(),
         };
         let evictable = Evictable {
             victims: (1..=known).map(victim).collect(),

@@ -13,8 +13,9 @@ use holdfast_types::BlobId;
 const MAX_BLOBS: usize = 200_000;
 const MAX_AGE_MS: u64 = 24 * 3_600_000;
 
+/// The reads of the most recently read blobs.
 #[derive(Debug, Default)]
-pub(super) struct ReadCounts {
+pub struct ReadCounts {
     newer: HashMap<BlobId, Reads>,
     older: HashMap<BlobId, Reads>,
     newer_since_ms: u64,
@@ -22,17 +23,18 @@ pub(super) struct ReadCounts {
 
 /// The reads of one blob.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub struct Reads {
     /// Number of reads since `first_ms` that had to fetch the blob from another region.
-    pub(super) count: ReadCount,
-    pub(super) first_ms: u64,
+    pub count: ReadCount,
+    /// The time of the first of those reads.
+    pub first_ms: u64,
     last_ms: u64,
 }
 
 impl ReadCounts {
     /// Adds reads. A `count` of zero means that the blob was read from this region's cached copy,
     /// and resets the count.
-    pub(super) fn record(&mut self, blob: BlobId, count: ReadCount, read_ms: u64) -> &mut Reads {
+    pub fn record(&mut self, blob: BlobId, count: ReadCount, read_ms: u64) -> &mut Reads {
         let age_ms = read_ms.saturating_sub(self.newer_since_ms);
         if self.newer.len() >= MAX_BLOBS || age_ms >= MAX_AGE_MS {
             self.older = std::mem::take(&mut self.newer);
@@ -50,7 +52,7 @@ impl ReadCounts {
     }
 
     /// Returns the time of the blob's last read, or 0 if none is recorded.
-    pub(super) fn last_read_ms(&self, blob: BlobId) -> u64 {
+    pub fn last_read_ms(&self, blob: BlobId) -> u64 {
         let reads = self.newer.get(&blob).or_else(|| self.older.get(&blob));
         reads.map_or(0, |reads| reads.last_ms)
     }
