@@ -16,6 +16,7 @@
 //! uses it.
 
 mod access_secret;
+mod block;
 mod chunk;
 mod customer;
 mod fingerprint;
@@ -28,6 +29,7 @@ pub mod shares;
 mod span;
 
 pub use access_secret::SecretError;
+pub use block::BlockKey;
 pub use chunk::Tampered;
 pub use customer::{CustomerKey, KeyVerifier};
 pub use fingerprint::Fingerprint;

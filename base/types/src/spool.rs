@@ -1,5 +1,5 @@
-//! The spool: a region's shared cache of blocks that were read from other regions, so that each
-//! block is transferred once.
+//! The spool: a region's shared cache of blocks that were read from other regions, or from the source
+//! of a cache bucket, so that each block is transferred once.
 //!
 //! The first reader of a block gets a *claim*, which is the exclusive task of fetching the block
 //! from the source region and storing it in the spool. Later readers get the stored block, or wait

@@ -175,6 +175,11 @@ impl RemoteStore {
         }
     }
 
+    /// Returns the spool on the nodes of `region`.
+    pub fn spool_in(&self, region: Region) -> Arc<dyn Spool> {
+        Arc::new(RemoteSpool::new(Arc::clone(&self.shared), region))
+    }
+
     /// Returns the drives outside the region to which this handle is restricted.
     pub fn drives_in_other_regions(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.drive_states.read().drives);

@@ -20,4 +20,5 @@ pub use client::{
     RemoteStore,
 };
 pub use message::{MAX_LISTED, NodeView, PROTOCOL, SpoolUsage, UnopenedDrive};
+pub use server::spool::local::LocalSpool;
 pub use server::{BadFragment, Node, NodeApi, NodeConfig, NodeError};

@@ -14,7 +14,7 @@ mod marks;
 mod node;
 mod readiness;
 mod response_body;
-mod spool;
+pub(crate) mod spool;
 
 use std::sync::Arc;
 

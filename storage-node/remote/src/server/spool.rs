@@ -10,6 +10,7 @@
 //! region and upload it here. Until then the block is *pending* for other readers.
 
 mod index;
+pub(crate) mod local;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -117,6 +118,14 @@ impl Spool {
         blob: BlobId,
         lookup: Lookup,
     ) -> Result<Response<ResponseBody>, Failure> {
+        let (states, pieces) = self.find(blob, lookup).await?;
+        Ok(Response::new(
+            std::iter::once(states).chain(pieces).collect(),
+        ))
+    }
+
+    /// Returns one state byte for each block, and each cached block preceded by its checksum.
+    async fn find(&self, blob: BlobId, lookup: Lookup) -> Result<(Bytes, Vec<Bytes>), Failure> {
         validate_extents(&lookup.blocks)?;
         let deadline = Instant::now()
             + if lookup.wait == Wait::ForFirst {
@@ -166,9 +175,7 @@ impl Spool {
         });
         let states = Bytes::from_iter(states);
         self.count(&lookup.blocks, &states);
-        Ok(Response::new(
-            std::iter::once(states).chain(pieces).collect(),
-        ))
+        Ok((states, pieces))
     }
 
     /// Stores uploaded blocks. The body has the length of a [`Lookup`], the lookup as JSON, and
@@ -203,18 +210,30 @@ impl Spool {
                     .map_err(Failure::invalid)?,
             ));
         }
+        let written = self.put(blob, upload.claim, stored, blocks).await;
+        written.map(|()| ResponseBody::done())
+    }
+
+    /// Writes `blocks`, of which `stored` has the checksums, and ends their claim.
+    async fn put(
+        &self,
+        blob: BlobId,
+        claim: u64,
+        stored: Vec<(Extent, Checksum)>,
+        blocks: Vec<(Extent, Bytes)>,
+    ) -> Result<(), Failure> {
         let file = self.index.lock().file_of(blob, stored[0].0, Instant::now());
         let file = file.ok_or_else(|| unavailable("no drive has space for the spool"))?;
         let path = file.clone();
         let written = self.on_thread(move || write(&path, &blocks)).await;
         let written = written.and_then(|it| it.map_err(unavailable));
         match written {
-            Ok(()) => self.index.lock().record(blob, upload.claim, &stored, &file),
+            Ok(()) => self.index.lock().record(blob, claim, &stored, &file),
             Err(_) => self.index.lock().forget(blob, stored[0].0, &file),
         }
         self.changed.notify_waiters();
         self.remove_files();
-        written.map(|()| ResponseBody::done())
+        written
     }
 
     async fn on_thread<T: Send + 'static>(
