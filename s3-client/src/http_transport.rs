@@ -59,7 +59,7 @@ pub struct Endpoint<'a> {
 /// A permanent or temporary key.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The access key and its secret.
+    /// The access key and its secret. With an empty access key, requests are not signed.
     pub key: Key,
     /// The token of a temporary key.
     pub session_token: Option<String>,
@@ -213,7 +213,9 @@ impl HttpTransport {
         }
         // Proxies rewrite this header, so it is not signed.
         let encoding = request.headers_mut().remove(ACCEPT_ENCODING);
-        key.sign(request, &signing)?;
+        if !key.access_key.is_empty() {
+            key.sign(request, &signing)?;
+        }
         request
             .headers_mut()
             .extend(encoding.map(|it| (ACCEPT_ENCODING, it)));
