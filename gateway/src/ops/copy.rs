@@ -14,7 +14,7 @@ mod sharing;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use futures::TryStreamExt;
+use futures::{FutureExt, TryStreamExt};
 use holdfast_identity::ObjectAccess;
 use holdfast_metadata::command::{CopyObject, Published};
 use holdfast_metadata::model::{Attributes, Bucket, Encryption, OpId, Version};
@@ -330,9 +330,13 @@ impl Handler {
         let target = Target::object(&source.bucket, &source.key, source.version_id.as_ref());
         let is_whole_object = range == (0..found.version.size);
         let key = self.key_of_read(&found.version, key, &target).await?;
-        let opened = self
-            .open(self.start_read(), &found.version, range, key.as_ref())
-            .await;
+        let (start, version, key) = (self.start_read(), &found.version, key.as_ref());
+        let opened = if found.bucket.mode.is_cache() {
+            let opened = self.open_cached(&source.bucket, start, version, range, key);
+            opened.boxed().await.map(|it| it.map(|(body, _)| body))
+        } else {
+            self.open(start, version, range, key).await
+        };
         let Some(bytes) = opened.map_err(|failure| failure.of(&target))? else {
             return Ok(None);
         };

@@ -15,6 +15,7 @@
 
 mod arrivals;
 mod attributes;
+mod cache;
 pub(crate) mod debts;
 pub(crate) mod demand;
 pub(crate) mod many;
@@ -60,7 +61,7 @@ impl Handler {
     ) -> Result<GetObjectOutput, S3Error> {
         for _ in 0..MAX_LOOKUPS {
             let mut start = self.start_read();
-            let (mut found, view) = self.prepare_read(input, first_byte(input.select)).await?;
+            let (mut found, view) = self.prepare_read(input, Some(input.select)).await?;
             self.check_region(&found.bucket)?;
             start.first = found.first.take();
             let bucket = self.request.bucket_named(&input.bucket);
@@ -68,9 +69,13 @@ impl Handler {
             let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
             let key = input.customer_key.as_ref();
             let key = self.key_of_read(&found.version, key, &target).await?;
-            let opened = self
-                .open_located(start, &found.version, view.bytes(), key.as_ref())
-                .await;
+            let (version, key) = (&found.version, key.as_ref());
+            let opened = if found.bucket.mode.is_cache() {
+                let opened = self.open_cached(&input.bucket, start, version, view.bytes(), key);
+                opened.boxed().await
+            } else {
+                self.open_located(start, version, view.bytes(), key).await
+            };
             if let Some((body, region)) = opened.map_err(|failure| failure.of(&target))? {
                 let body = if view.bytes() == (0..found.version.size) {
                     let (bucket, key) = (input.bucket.as_str(), input.key.as_str());
@@ -248,7 +253,7 @@ impl Handler {
 
 /// Returns the offset of the first requested byte, if the request alone determines it. A negative
 /// offset counts from the end.
-fn first_byte(select: Select) -> Option<i64> {
+pub(super) fn first_byte(select: Select) -> Option<i64> {
     let signed = |it| i64::try_from(it).unwrap_or(i64::MAX);
     match select {
         Select::All => Some(0),

@@ -3,7 +3,8 @@
 //!
 //! Reads of objects that are not copied yet go to the source. Before a write changes a key, the
 //! versions that it depends on are *copied up*, that is, imported at once. This module decides what
-//! each request needs. The `links` crate implements [`ImportSource`].
+//! each request needs. The `links` crate implements [`ImportSource`]. A *cache* is an import that
+//! takes no writes, and copies only what is read or pinned.
 
 mod moves;
 pub(crate) mod overlay;
@@ -12,6 +13,7 @@ use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_macros::boxed;
+use holdfast_metadata::imports::caches::Cache;
 use holdfast_metadata::model::{
     Bucket, BucketId, BucketLock, ListPage, ListQuery, LookupResult, ObjectPart, Version,
     Versioning,
@@ -58,7 +60,21 @@ pub enum SourceLookup {
     Deleted,
 }
 
-/// Access to the sources of imports. `gateway` is the one that serves the client's request.
+/// The lookup of a key at the source of a cache.
+pub struct CacheLookup<'a> {
+    /// The bucket.
+    pub bucket: &'a Bucket,
+    /// Its settings.
+    pub cache: &'a Cache,
+    /// The key.
+    pub key: &'a str,
+    /// The key's stored copy.
+    pub own: Option<&'a Version>,
+    /// The bytes that the client is about to read. The range may extend beyond the object.
+    pub wanted: Option<Range<u64>>,
+}
+
+/// Access to the sources of imports and caches. `gateway` is the one that serves the client's request.
 #[boxed]
 pub trait ImportSource: Send + Sync {
     /// Looks up the version with this id, or the current version.
@@ -70,7 +86,22 @@ pub trait ImportSource: Send + Sync {
         id: Option<&VersionId>,
     ) -> Result<SourceLookup, S3Error>;
 
-    /// Returns a page of objects or versions, merged from the source and the local bucket.
+    /// Looks up an object of a cache. `Here` confirms the stored copy.
+    async fn find_cached(
+        &self,
+        gateway: &Gateway,
+        lookup: CacheLookup<'_>,
+    ) -> Result<SourceLookup, S3Error>;
+
+    /// Records that a read of `bytes` bytes of a cache's object has begun. Such reads decide which
+    /// objects the cache keeps.
+    fn note_cache_read(&self, version: &Version, bytes: u64);
+
+    /// Adds a read that has returned `bytes` bytes to a cache's counters.
+    fn count_cache_read(&self, bucket: BucketId, bytes: u64, is_hit: bool);
+
+    /// Returns a page of objects or versions, merged from the source and the local bucket. For a
+    /// cache, it is the source's page.
     async fn list(
         &self,
         gateway: &Gateway,

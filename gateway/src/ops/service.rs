@@ -40,6 +40,7 @@ macro_rules! run {
     // A write runs in its own task. Dropping this future notifies that task of the disconnect.
     (write $name:ident, $self:ident, $context:ident, $method:ident($input:ident $(, $body:ident)?)) => {{
         let mut handler = Handler::for_write($self, $context, cause(OperationKind::$name)).with_replica()?;
+        handler.check_not_cached(OperationKind::$name)?;
         let disconnected = CancellationToken::new();
         let _cancel_on_drop = disconnected.clone().drop_guard();
         // Box the future immediately. It takes many kilobytes, which each move would copy.

@@ -23,7 +23,7 @@ pub use super::copy::rewrite::digested;
 pub use super::encryption::kms::context_json;
 pub use super::error::{metadata_failure, provoked, unavailable};
 use super::handler::WriteMode;
-pub use super::import::{CopyUp, ImportSource, SourceLookup};
+pub use super::import::{CacheLookup, CopyUp, ImportSource, SourceLookup};
 pub use super::object_lock::{shown_lock, stored_lock};
 pub use super::put::replica::{replica_header, replica_id};
 use holdfast_s3::address::Addressing;
@@ -60,6 +60,11 @@ impl Gateway {
     /// Returns the blob store.
     pub const fn blobs(&self) -> &holdfast_erasure::Blobs {
         &self.blobs
+    }
+
+    /// Returns the master keys.
+    pub fn keyring(&self) -> &holdfast_sealing::Keyring {
+        &self.keyring
     }
 
     /// Loads a bucket with its current settings. Fails with `NoSuchBucket` if it does not exist.

@@ -1,7 +1,8 @@
 //! CreatePin, ListPins and DeletePin.
 //!
 //! A *pin* keeps a copy of the objects under a prefix in one region, for fast reads there, until it
-//! expires or is deleted.
+//! expires or is deleted. In a cache of another store, it also keeps them available without that
+//! store.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +15,11 @@ use crate::ops::error::Target;
 
 impl Handler {
     pub(crate) async fn create_pin(&self, input: PinInput) -> Result<PinStatus, S3Error> {
-        if self.blobs.region_count() < 2 {
+        let context = self.bucket_context(&input.bucket).await?;
+        if self.blobs.region_count() < 2 && !context.bucket.mode.is_cache() {
             return Err(S3Error::invalid_request(
-                "Pins need a cluster with several regions. This store has all its objects in one.",
+                "Pins need a cluster with several regions. This store has all its objects in one, and the bucket is no \
+                 cache of another store.",
             ));
         }
         let created = self

@@ -297,7 +297,14 @@ impl Batch {
                 small.push(&**read);
             }
         }
-        let mut small = gateway.read_small(&small).await.into_iter();
+        let small = gateway.read_small(&small).await;
+        if let (true, Some(source)) = (self.bucket.bucket.mode.is_cache(), &gateway.import_source) {
+            for object in small.iter().flatten() {
+                let bytes = object.bytes.iter().map(|it| it.len() as u64).sum();
+                source.count_cache_read(self.bucket.bucket.id, bytes, true);
+            }
+        }
+        let mut small = small.into_iter();
         let (mut outcomes, mut gets) = (Vec::with_capacity(count), Vec::new());
         for (object, plan) in objects.iter().zip(plans) {
             let outcome = match plan {

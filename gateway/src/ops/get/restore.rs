@@ -39,7 +39,7 @@ impl Handler {
         }
         let message = match class.is_archive() {
             true => {
-                "The object is archived at the store from which this bucket is being imported. Restore it there."
+                "The object is archived at this bucket's source, another store. Restore it there."
             }
             false => "Restore is not allowed for the object's current storage class",
         };

@@ -122,24 +122,29 @@ impl Handler {
         key: &ObjectKey,
         version_id: Option<&VersionId>,
     ) -> Result<FoundObject, S3Error> {
-        let at = (self.blobs.region_count() <= 1).then_some(0);
-        self.find_with(bucket_name, key, version_id, at, Detail::Plain)
+        let select = (self.blobs.region_count() <= 1).then_some(Select::All);
+        self.find_with(bucket_name, key, version_id, select, Detail::Plain)
             .await
     }
 
-    /// Like `find`, but also returns the slice that contains byte `at`. A negative `at` counts from
-    /// the end.
+    /// Like `find`, but also returns the slice in which `select` begins.
     async fn find_with(
         &self,
         bucket_name: &BucketName,
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-        at: Option<i64>,
+        select: Option<Select>,
         detail: Detail,
     ) -> Result<FoundObject, S3Error> {
         let bucket = self.bucket_context(bucket_name).await?;
         let found = self
-            .look_up((bucket_name, &bucket.bucket), key, version_id, at, detail)
+            .look_up(
+                (bucket_name, &bucket.bucket),
+                key,
+                version_id,
+                select,
+                detail,
+            )
             .await;
         let object = Object::named(bucket_name, &bucket, key, version_id);
         match &found {
@@ -156,11 +161,11 @@ impl Handler {
         (bucket_name, bucket): (&BucketName, &Bucket),
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-        at: Option<i64>,
+        select: Option<Select>,
         detail: Detail,
     ) -> Result<FoundObject, S3Error> {
         let found = self
-            .find_visible((bucket_name, bucket), key, version_id, at, detail)
+            .find_visible((bucket_name, bucket), key, version_id, select, detail)
             .await?;
         let authorized = self.request.bucket_named(bucket_name);
         if authorized.is_some_and(|it| it.bucket.id != found.bucket.id) {
@@ -187,12 +192,12 @@ impl Handler {
         })
     }
 
-    /// Looks up the version for a read, with the slice that contains byte `at`. Checks the
+    /// Looks up the version for a read, with the slice in which `select` begins. Checks the
     /// conditions, and returns the version with its response headers and range.
     pub(crate) async fn prepare_read(
         &self,
         input: &GetObjectInput,
-        at: Option<i64>,
+        select: Option<Select>,
     ) -> Result<(FoundObject, ReadResponse), S3Error> {
         let detail = match self.blobs.region_count() {
             0 | 1 => Detail::Plain,
@@ -201,7 +206,7 @@ impl Handler {
         for _ in 0..MAX_LOOKUPS {
             let (key, version_id) = (&input.key, input.version_id.as_ref());
             let found = self
-                .find_with(&input.bucket, key, version_id, at, detail)
+                .find_with(&input.bucket, key, version_id, select, detail)
                 .await?;
             if let Some(view) = self.view(&found, input).await? {
                 return Ok((found, view));

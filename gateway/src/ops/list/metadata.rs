@@ -29,6 +29,12 @@ impl Handler {
                 "Finish the bucket's import first.",
             ));
         }
+        if bucket.bucket.mode.is_cache() {
+            return Err(unsupported(
+                "listing with metadata in a cache",
+                "List without metadata.",
+            ));
+        }
         let listed = page.entries.iter().filter_map(|entry| match entry {
             ListEntry::Version(version) => Some(self.readable_metadata(name, bucket, version)),
             ListEntry::CommonPrefix(_) => None,

@@ -90,6 +90,7 @@ impl RecordingStore {
                 account_remaining: Default::default(),
             },
             account_has_quota: false,
+            cache: None,
             tags: Default::default(),
             storage_policy: None,
             access: BucketAccess {

@@ -14,9 +14,12 @@ use holdfast_metadata::model::{
 };
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
+use holdfast_s3::op::Select;
 
 use super::Base;
+use super::cache::cache_of;
 use crate::ops::error::Target;
+use crate::ops::get::first_byte;
 use crate::ops::import::SourceLookup;
 use crate::ops::{Handler, convert};
 
@@ -40,16 +43,17 @@ impl BatchLookup {
 }
 
 impl Handler {
-    /// Looks up a version or delete marker, along with the slice that contains byte `at`. `name`
+    /// Looks up a version or delete marker, along with the slice in which `select` begins. `name`
     /// addresses either the current state of the bucket or a past one.
     pub(crate) async fn find_visible(
         &self,
         (name, bucket): (&BucketName, &Bucket),
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-        at: Option<i64>,
+        select: Option<Select>,
         detail: Detail,
     ) -> Result<LookupResult, S3Error> {
+        let at = select.and_then(first_byte);
         let selector = convert::selector(version_id, bucket.mode)?;
         let failure = |error| Target::object(name, key, version_id).error(error);
         match Base::of(name, bucket) {
@@ -60,6 +64,10 @@ impl Handler {
                     .boxed()
                     .await
                     .map_err(failure);
+            }
+            Some(Base::Cache) => {
+                let found = self.find_in_cache(name, key, version_id, select, detail);
+                return found.boxed().await;
             }
             Some(Base::Source) => match self.source()?.find(self, bucket, key, version_id).await? {
                 SourceLookup::Here => {}
@@ -85,7 +93,7 @@ impl Handler {
     ) -> Result<BatchLookup, S3Error> {
         let base = Base::of(name, bucket);
         let found = match base {
-            None | Some(Base::Source) => {
+            None | Some(Base::Source | Base::Cache) => {
                 self.metadata.find_many(bucket.id, keys, window_bytes).await
             }
             Some(Base::Snapshot) => {
@@ -104,10 +112,14 @@ impl Handler {
                     .into_iter()
                     // Leave imported objects to a separate lookup, because the source may have a
                     // newer one.
-                    .filter(|row| base != Some(Base::Source) || !row.0.is_imported())
+                    .filter(|row| match base {
+                        None | Some(Base::Snapshot) => true,
+                        Some(Base::Source) => !row.0.is_imported(),
+                        Some(Base::Cache) => self.is_pinned(name, &row.0.key),
+                    })
                     .map(|row| (row.0.key.clone(), Arc::new(row)))
                     .collect(),
-                is_complete: base != Some(Base::Source),
+                is_complete: matches!(base, None | Some(Base::Snapshot)),
             }),
             // One damaged row must not fail the other objects.
             Err(MetadataError::Corrupt(_)) => Ok(BatchLookup::default()),
@@ -154,6 +166,7 @@ impl Handler {
                     .await
             }
             Some(Base::Source) => Ok(self.source()?.list(self, query, false).await?),
+            Some(Base::Cache) => Ok(self.list_cache(name, query).boxed().await?),
         };
         page.map_err(|e| Target::bucket(name).error(e))
     }
@@ -176,6 +189,10 @@ impl Handler {
                     .await
             }
             Some(Base::Source) => Ok(self.source()?.list(self, &query, true).await?),
+            Some(Base::Cache) => {
+                query.after_version = None;
+                Ok(self.list_cache(name, &query).boxed().await?)
+            }
         };
         page.map_err(|e| Target::bucket(name).error(e))
     }
@@ -183,6 +200,9 @@ impl Handler {
     /// Fails unless the bucket exists. If `name` addresses a past state, that must exist too.
     pub(crate) async fn check_exists(&self, name: &BucketName) -> Result<(), S3Error> {
         let context = self.bucket_context(name).await?;
+        if context.bucket.mode.is_cache() {
+            cache_of(name, &context)?;
+        }
         let Some(point) = name.point() else {
             return Ok(());
         };

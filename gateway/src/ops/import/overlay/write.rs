@@ -68,7 +68,7 @@ impl Handler {
         let bucket = &context.bucket;
         let writes = || self.allowed_writes(name, &context, keys);
         match Base::of(name, bucket) {
-            None => Ok(()),
+            None | Some(Base::Cache) => Ok(()),
             Some(Base::Snapshot) => self.inherit_in_fork(name, bucket, &writes()).boxed().await,
             Some(Base::Source) => self.import_before(name, bucket, &writes()).boxed().await,
         }
