@@ -1,4 +1,4 @@
-//! Imports from other stores, and replication to other buckets. A *link* is the stored address and
+//! Imports and caches of other stores, and replication to other buckets. A *link* is the stored address and
 //! key of another S3 service. A *route* is a bucket and one destination bucket to which it is
 //! replicated.
 //!
@@ -17,11 +17,13 @@ use holdfast_gateway::ops::Gateway;
 use holdfast_metadata::Metadata;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::{Client, Transport};
+use holdfast_types::spool::Spool;
 
+use self::import::Caches;
 pub use self::import::{
-    ImportOptions, ImportPreview, ImportStep, LateWrites, OWN_VOLUME_LINK, ReleaseForecast,
-    ReleaseOutlook, Room, RoomGauge, SpaceForecast, TAKEOVER_SETTING, VolumeEnd, refused_setting,
-    set_aside_bucket, users_activity,
+    CacheOptions, ImportOptions, ImportPreview, ImportStep, LateWrites, OWN_VOLUME_LINK,
+    ReleaseForecast, ReleaseOutlook, Room, RoomGauge, SpaceForecast, TAKEOVER_SETTING, VolumeEnd,
+    refused_setting, set_aside_bucket, users_activity,
 };
 use self::remote::Remotes;
 pub use self::remote::{NO_KMS_KEY, Remote, TransferError, is_volume};
@@ -37,16 +39,22 @@ pub struct Engine {
 impl Engine {
     /// Creates an engine that connects to other stores at the addresses of their links.
     pub fn new(gateway: Gateway) -> Self {
-        Self::attach(gateway, &Remotes::new(None))
+        Self::attach(gateway, None, None)
+    }
+
+    /// Like `new`. The readers of a cache share the blocks of its source through `spool`.
+    pub fn with_spool(gateway: Gateway, spool: Arc<dyn Spool>) -> Self {
+        Self::attach(gateway, None, Some(spool))
     }
 
     /// Creates an engine that sends the requests of all links through `transport`, so that the
     /// other store can be in this process.
     pub fn with_transport(gateway: Gateway, transport: impl Transport + 'static) -> Self {
-        Self::attach(gateway, &Remotes::new(Some(Client::new(transport))))
+        Self::attach(gateway, Some(Client::new(transport)), None)
     }
 
-    fn attach(gateway: Gateway, remotes: &Remotes) -> Self {
+    fn attach(gateway: Gateway, client: Option<Client>, spool: Option<Arc<dyn Spool>>) -> Self {
+        let remotes = Remotes::new(client, Caches::new(gateway.metadata().clone(), spool));
         remotes.engine(&gateway.with_import_source(Arc::new(remotes.clone())))
     }
 

@@ -1,9 +1,9 @@
 //! The background workers `import` and `links`. Their steps only start and cancel jobs.
 //!
-//! `import` runs one job for each bucket that is being copied from another S3 service. `links` runs
-//! one for each *route*: a bucket and one destination to which it is replicated. A *link* is the
-//! stored address and key of another service. Each worker runs in one process at a time, which
-//! holds its *lease*.
+//! `import` runs one job for each bucket that is being copied from another S3 service, or that
+//! caches one. `links` runs one for each *route*: a bucket and one destination to which it is
+//! replicated. A *link* is the stored address and key of another service. Each worker runs in one
+//! process at a time, which holds its *lease*.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::cluster::{ProcessHeartbeat, ProcessRole};
+use holdfast_metadata::imports::caches::CacheRecord;
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
@@ -79,12 +80,15 @@ async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>,
     Ok(links)
 }
 
-/// Copies and verifies the buckets that are imported into this worker's region.
+/// Copies and verifies the buckets that are imported into this worker's region, and fills its
+/// caches.
 pub struct ImportWorker {
     metadata: Metadata,
     engine: Engine,
     jobs: TaskSet<BucketId, (u64, Option<Link>), TransferError>,
     running: Vec<Import>,
+    /// The job of each cache, with whether the cache was removed.
+    cache_jobs: TaskSet<BucketId, (bool, Option<Link>), TransferError>,
 }
 
 impl ImportWorker {
@@ -95,7 +99,27 @@ impl ImportWorker {
             engine,
             jobs: TaskSet::new(RETRY),
             running: Vec::new(),
+            cache_jobs: TaskSet::new(RETRY),
         }
+    }
+
+    fn start_caches(&mut self, caches: Vec<CacheRecord>, links: &HashMap<Option<String>, Link>) {
+        let settings = |it: &CacheRecord| {
+            let link = links.get(&Some(it.cache.link.clone()));
+            (it.cache.is_removed, link.cloned())
+        };
+        let wanted: HashMap<_, _> = caches.iter().map(|it| (it.bucket, settings(it))).collect();
+        self.cache_jobs.retain(|id, it| wanted.get(id) == Some(it));
+        for cache in caches {
+            self.cache_jobs.start(cache.bucket, settings(&cache), || {
+                self.engine.clone().run_cache(cache, self.metadata.clone())
+            });
+        }
+    }
+
+    fn cancel_all(&mut self) {
+        self.jobs.cancel_all();
+        self.cache_jobs.cancel_all();
     }
 }
 
@@ -122,11 +146,16 @@ impl Worker for ImportWorker {
             it.name.is_empty()
                 || it.job.phase.is_running() && it.job.region == *self.metadata.region()
         });
-        if self.running.is_empty() {
-            self.jobs.cancel_all();
+        self.cache_jobs.collect(report_failure);
+        let mut caches = self.metadata.caches(None).await?;
+        // Any region deletes a removed cache, because its own region may be lost.
+        caches.retain(|it| it.cache.is_removed || it.cache.region == *self.metadata.region());
+        if self.running.is_empty() && caches.is_empty() {
+            self.cancel_all();
             return Ok(Progress::Idle);
         }
         let links = links_by_name(&self.engine).await?;
+        self.start_caches(caches, &links);
         let settings = |import: &Import| (import.revision, links.get(&import.link).cloned());
         let wanted: HashMap<_, _> = self
             .running
@@ -163,7 +192,7 @@ impl Worker for ImportWorker {
     }
 
     fn wakeup_queue(&mut self) -> Option<Queue> {
-        self.running.is_empty().then_some(Queue::Imports)
+        (self.running.is_empty() && self.cache_jobs.running() == 0).then_some(Queue::Imports)
     }
 
     async fn wait(&mut self) {
@@ -171,19 +200,19 @@ impl Worker for ImportWorker {
     }
 
     fn lease_lost(&mut self) {
-        self.jobs.cancel_all();
+        self.cancel_all();
     }
 
     fn set_paused(&mut self, paused: bool) {
         if paused {
-            self.jobs.cancel_all();
+            self.cancel_all();
         }
     }
 
     fn doing(&self) -> String {
         format!(
             "working on {}",
-            count_with_noun(self.running.len(), "bucket")
+            count_with_noun(self.running.len() + self.cache_jobs.running(), "bucket")
         )
     }
 

@@ -140,7 +140,10 @@ impl Engine {
                 (owner, condition)
             }
             CopyMode::Import(mut position) => {
-                position.lock = their_lock.unwrap_or_default();
+                // A cache must be able to drop its copies, so they have no lock.
+                position.lock = their_lock
+                    .filter(|_| source.cache.is_none())
+                    .unwrap_or_default();
                 let foreign = Foreign {
                     version_id: version.version_id.clone(),
                     last_modified_ms: version.last_modified_ms,

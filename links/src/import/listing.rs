@@ -7,7 +7,8 @@
 //!
 //! A client's change here *overrides* the source's version. For all other keys the source is
 //! authoritative until the *switch*, the moment from which no client writes there. So until then, a
-//! version that was imported (a *copy*) is hidden if the source has deleted it.
+//! version that was imported (a *copy*) is hidden if the source has deleted it. A cache lists
+//! only its source.
 
 mod minio;
 
@@ -47,13 +48,13 @@ impl Engine {
         has_versions: bool,
     ) -> Result<ListPage> {
         let merged = async {
-            Merge {
+            let merge = Merge {
                 engine: self,
                 source: self.source(query.bucket).await?,
                 has_versions,
-            }
-            .page(query.clone())
-            .await
+            };
+            let page = merge.page(query.clone()).await;
+            page.map_err(|error| merge.source.explain(error))
         };
         match none_if_ended(merged.await)? {
             Some(page) => Ok(page),
@@ -150,7 +151,7 @@ impl Merge<'_> {
             };
             from = next;
         }
-        Err(provoked("The source of this bucket's import does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
+        Err(provoked("This bucket's source does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
     }
 
     /// Merges a page of the source with a local page. Returns the entries up to the end of the page
@@ -170,6 +171,9 @@ impl Merge<'_> {
             name: last.or(query.after.clone()).unwrap_or_default(),
             is_source_page: true,
         });
+        if self.source.cache.is_some() {
+            return Ok((self.source_entries(page), source_end));
+        }
         let keys: Vec<&str> = page.keys.keys().map(String::as_str).collect();
         let prefixes: Vec<&str> = page.prefixes.iter().map(String::as_str).collect();
         let locally_known = self
@@ -225,6 +229,17 @@ impl Merge<'_> {
             }
         }
         Ok((merged.into_values().flatten().collect(), end))
+    }
+
+    /// Returns the keys and common prefixes of a page of the source, in order.
+    fn source_entries(&self, page: Page) -> Vec<ListEntry> {
+        let prefixes = page.prefixes.into_iter().map(String::into_bytes);
+        let mut all = Vec::from_iter(prefixes.map(ListEntry::CommonPrefix));
+        for (key, listed) in page.keys {
+            all.extend(entries(self.source.versions(&key, listed)));
+        }
+        all.sort_by(|a, b| name_of(a).cmp(name_of(b)));
+        all
     }
 
     /// Applies the source's overwrites and deletes to the copies in `merged`, so that the listing

@@ -8,6 +8,7 @@
 //! - `pass` walks the source and calls `sync_key` for each key. That calls `copy` for missing
 //!   versions, and `labels` to merge tags and object locks.
 //! - `choices` records the differences that remain, and carries out the operator's choice for each.
+//! - `cache` is an import that copies only what is read or pinned.
 //! - `deleted` handles copies that the source no longer has.
 //! - `volume` imports from the drive folders of a stopped MinIO (its *volume*). It copies as much
 //!   as the free space allows, and in a *release* also deletes MinIO's files. It also finds the
@@ -15,6 +16,7 @@
 //!
 //! [`holdfast_metadata::imports`] states the rules that all of these modules rely on.
 
+mod cache;
 mod choices;
 mod copy;
 mod deleted;
@@ -34,6 +36,8 @@ mod steps;
 mod sync_key;
 mod volume;
 
+pub use cache::CacheOptions;
+pub(crate) use cache::Caches;
 pub use deleted::set_aside_bucket;
 pub use late_writes::LateWrites;
 pub use settings::refused_setting;

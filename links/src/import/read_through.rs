@@ -194,6 +194,10 @@ impl Engine {
     ) -> Result<Option<ByteStream>> {
         let read = async {
             let source = self.source(version.bucket).await?;
+            if source.cache.is_some() {
+                let bytes = source.read_shared(version, range).await;
+                return bytes.map_err(|error| source.explain(error));
+            }
             let (bytes, has_kms_key) = source.read_with_kms(version, range).await?;
             if has_kms_key {
                 source.check_kms_key(self).await?;
@@ -215,7 +219,8 @@ impl Engine {
     ) -> Result<Vec<ObjectPart>> {
         let (source, mut parts) = (self.source(version.bucket).await?, Vec::new());
         for part_number in (after + 1..=version.parts.unwrap_or(0)).take(limit) {
-            let Some(range) = source.part(version, part_number).await? else {
+            let part = source.part(version, part_number).await;
+            let Some(range) = part.map_err(|error| source.explain(error))? else {
                 break;
             };
             parts.push(ObjectPart {

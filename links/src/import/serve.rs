@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use holdfast_gateway::ops::Gateway;
-use holdfast_gateway::ops::transfer::{CopyUp, ImportSource, SourceLookup};
+use holdfast_gateway::ops::transfer::{CacheLookup, CopyUp, ImportSource, SourceLookup};
 use holdfast_macros::boxed;
 use holdfast_metadata::model::{Bucket, BucketId, ListPage, ListQuery, ObjectPart, Version};
 use holdfast_s3::error::S3Error;
@@ -26,6 +26,22 @@ impl ImportSource for Remotes {
         id: Option<&VersionId>,
     ) -> Result<SourceLookup, S3Error> {
         Ok(self.engine(gateway).find_at_source(bucket, key, id).await?)
+    }
+
+    async fn find_cached(
+        &self,
+        gateway: &Gateway,
+        lookup: CacheLookup<'_>,
+    ) -> Result<SourceLookup, S3Error> {
+        Ok(self.engine(gateway).find_cached(lookup).await?)
+    }
+
+    fn note_cache_read(&self, version: &Version, bytes: u64) {
+        self.caches.counter.note_read(version, bytes);
+    }
+
+    fn count_cache_read(&self, bucket: BucketId, bytes: u64, is_hit: bool) {
+        self.caches.counter.count_served(bucket, bytes, is_hit);
     }
 
     async fn list(

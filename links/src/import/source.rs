@@ -23,6 +23,7 @@ use holdfast_s3_client::{
 };
 use http::Method;
 
+use super::cache::CacheAccess;
 use super::identity::RollbackEvidence;
 use crate::Engine;
 use crate::remote::{
@@ -60,14 +61,19 @@ pub(crate) struct Source {
     pub(super) is_throttled: bool,
     /// Counts the bytes of objects as they arrive.
     pub(super) received: Option<Arc<AtomicU64>>,
+    /// Set if the bucket is a cache.
+    pub(super) cache: Option<CacheAccess>,
 }
 
 impl Engine {
-    /// Opens the source of a bucket's import. Fails with `Changed` if the import has ended, or if
+    /// Opens the source of a bucket's import or cache. Fails with `Changed` if that has ended, or if
     /// clients no longer need the source.
     pub(crate) async fn source(&self, bucket: BucketId) -> Result<Source> {
-        let import = self.metadata.imports(Some(bucket)).await?.pop();
-        let import = import.ok_or(TransferError::Changed)?;
+        let Some(import) = self.metadata.imports(Some(bucket)).await?.pop() else {
+            let record = self.metadata.caches(Some(bucket)).await?.pop();
+            let record = record.ok_or(TransferError::Changed)?;
+            return self.cache_source(bucket, &record.name, &record.cache).await;
+        };
         match self.is_volume_fully_copied(&import).await? {
             true => Err(TransferError::Changed),
             false => self.source_of(&import).await,
@@ -109,28 +115,51 @@ impl Engine {
                 }
             }
         }
+        let name = BucketName::parse(&import.name)?;
+        let source = Source::new(self, remote, name, import.source_bucket(), facts).await?;
         Ok(Source {
-            client: self.import_client(&remote.client).await?,
-            remote,
-            name: BucketName::parse(&import.name)?,
-            remote_name: import.source_bucket().to_owned(),
-            facts,
             is_finishing: import.job.phase == ImportPhase::Finishing,
-            checks_etags: true,
-            history: Arc::default(),
             bucket: import.bucket,
             is_versioned: import.job.is_versioned,
             is_unsorted: import.job.is_unsorted,
             was_copied: import.job.was_copied,
             began_ms: import.job.source_began_ms,
             newest_listed_ms: import.job.newest_listed_ms,
-            is_throttled: false,
-            received: None,
+            ..source
         })
     }
 }
 
 impl Source {
+    /// Returns an unversioned source that belongs to no bucket yet.
+    pub(super) async fn new(
+        engine: &Engine,
+        remote: Arc<Remote>,
+        name: BucketName,
+        remote_name: &str,
+        facts: SourceInfo,
+    ) -> Result<Self> {
+        Ok(Self {
+            client: engine.import_client(&remote.client).await?,
+            remote,
+            name,
+            remote_name: remote_name.to_owned(),
+            facts,
+            is_finishing: false,
+            checks_etags: true,
+            history: Arc::default(),
+            bucket: BucketId(0),
+            is_versioned: false,
+            is_unsorted: false,
+            was_copied: false,
+            began_ms: 0,
+            newest_listed_ms: None,
+            is_throttled: false,
+            received: None,
+            cache: None,
+        })
+    }
+
     /// Returns this source for a pass, whose requests are subject to admission control, the
     /// bandwidth limit and the source's throttling.
     pub(super) fn in_background(self) -> Self {
@@ -304,22 +333,68 @@ impl Source {
             }
             Err(error) => return Err(error.into()),
         };
-        let date = response
-            .header("last-modified")
-            .and_then(Timestamp::from_http_date);
+        let size = response.number("content-length");
+        let size =
+            size.ok_or_else(|| Error::Invalid("the response has no Content-Length".to_owned()))?;
+        let version = self.described(key, id.is_none(), size, &response.headers);
+        version.await.map(Some)
+    }
+
+    /// Looks up the current version with a GET of `range`, which may extend beyond its end. Returns
+    /// the version, and the range and the bytes of the response. Returns `None` if only [`Self::find`]
+    /// can decide, as for a missing or empty object.
+    pub(super) async fn find_by_get(
+        &self,
+        key: &str,
+        range: Range<u64>,
+    ) -> Result<Option<(Version, Range<u64>, ByteStream)>> {
+        if is_ambiguous(key) || key.ends_with('/') {
+            return Ok(None);
+        }
+        let header = format!("bytes={}-{}", range.start, range.end - 1);
+        let response = match self
+            .request(Method::GET, key)
+            .header("range", header)
+            .send()
+            .await
+        {
+            Err(error) if !error.is_transient() => return Ok(None),
+            response => response?,
+        };
+        let size = response.header("content-range");
+        let size = size.and_then(|it| it.rsplit_once('/')?.1.parse::<u64>().ok());
+        let found = content_range(&response).zip(size);
+        let is_requested =
+            |(sent, size): &(Range<u64>, u64)| *sent == (range.start..range.end.min(*size));
+        let Some((sent, size)) = found.filter(is_requested) else {
+            return Ok(None);
+        };
+        let Response { headers, body } = response;
+        let version = self.described(key, true, size, &headers).await?;
+        let transfer = self.admit(0).await;
+        let bytes = self.with_exact_len(body, sent.end - sent.start, transfer);
+        Ok(Some((version, sent, bytes)))
+    }
+
+    /// Returns the version that the headers of a response describe.
+    async fn described(
+        &self,
+        key: &str,
+        is_latest: bool,
+        size: u64,
+        headers: &http::HeaderMap,
+    ) -> Result<Version> {
+        let header = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
+        let date = header("last-modified").and_then(Timestamp::from_http_date);
         let listed = Listed {
-            version_id: response
-                .header("x-amz-version-id")
+            version_id: header("x-amz-version-id")
                 .filter(|_| self.is_versioned)
                 .unwrap_or("null")
                 .to_owned(),
-            is_latest: id.is_none(),
+            is_latest,
             is_marker: false,
-            size: response
-                .number("content-length")
-                .ok_or_else(|| Error::Invalid("the response has no Content-Length".to_owned()))?,
-            etag: response
-                .header("etag")
+            size,
+            etag: header("etag")
                 .unwrap_or_default()
                 .trim_matches('"')
                 .to_owned(),
@@ -327,18 +402,18 @@ impl Source {
             class: None,
         };
         let version = self.version(key, listed);
-        let description = self.description(&version, &response.headers).await?;
+        let description = self.description(&version, headers).await?;
         let mut attributes = description.stored();
-        let restore = response.header("x-amz-restore").map(str::to_owned);
+        let restore = header("x-amz-restore").map(str::to_owned);
         attributes.encryption = description
             .is_encrypted
             .then_some(holdfast_metadata::model::Encryption::ServerKey);
-        Ok(Some(Version {
+        Ok(Version {
             attributes,
             lock: VersionLock::Known(description.lock),
             location: VersionLocation::AtSource { restore },
             ..version
-        }))
+        })
     }
 
     fn version_request(&self, method: Method, version: &Version) -> Request {
@@ -366,6 +441,18 @@ impl Source {
 
     /// A HEAD or a GET of the whole version.
     pub(super) async fn open(
+        &self,
+        method: Method,
+        version: &Version,
+    ) -> Result<(Description, ByteStream)> {
+        if method == Method::GET && self.cache.is_some() {
+            let (description, _) = self.open_directly(Method::HEAD, version).await?;
+            return Ok((description, self.read(version, 0..version.size).await?));
+        }
+        self.open_directly(method, version).await
+    }
+
+    async fn open_directly(
         &self,
         method: Method,
         version: &Version,
@@ -407,7 +494,10 @@ impl Source {
     }
 
     pub(crate) async fn read(&self, version: &Version, range: Range<u64>) -> Result<ByteStream> {
-        Ok(self.read_with_kms(version, range).await?.0)
+        match self.cache {
+            Some(_) => self.read_shared(version, range).boxed().await,
+            None => Ok(self.read_with_kms(version, range).await?.0),
+        }
     }
 
     /// Returns the bytes of a range, and whether the object has SSE-KMS at the source.
@@ -597,7 +687,8 @@ fn message_of(error: Error) -> String {
 /// Converts the error from reading a version that the source has listed.
 fn convert_read_error(error: Error) -> TransferError {
     match error.status() {
-        Some(404) => TransferError::Changed,
+        // The range was within the object, so a 416 means that a shorter one has replaced it.
+        Some(404 | 416) => TransferError::Changed,
         Some(_) if error.code() == volume::UNSUPPORTED => TransferError::Local(S3Error::message(
             ErrorCode::InvalidObjectState,
             format!(
@@ -609,7 +700,7 @@ fn convert_read_error(error: Error) -> TransferError {
         Some(403) if error.code() == "InvalidObjectState" => {
             TransferError::Local(S3Error::message(
                 ErrorCode::InvalidObjectState,
-                "The object is archived at the store from which this bucket is being imported. Restore it there.",
+                "The object is archived at this bucket's source, another store. Restore it there.",
             ))
         }
         Some(400) if needs_customer_key(&error) => TransferError::Refused(format!(

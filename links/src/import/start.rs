@@ -13,7 +13,7 @@ use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::imports::{
     ImportJob, ImportPhase, ImportProblem, Pass, SourceInfo, VolumeInfo,
 };
-use holdfast_metadata::model::{BucketId, Version};
+use holdfast_metadata::model::Version;
 use holdfast_s3::name::BucketName;
 use holdfast_s3_client::{ListRequest, Marker};
 use http::Method;
@@ -62,7 +62,7 @@ pub struct ImportPreview {
 }
 
 impl Source {
-    async fn connect(
+    pub(super) async fn connect(
         engine: &Engine,
         remote: Arc<Remote>,
         options: &ImportOptions,
@@ -72,29 +72,13 @@ impl Source {
                 "MinIO's volume is read-only, so it can't be a mirror: leave --mirror-back out, or import from a running MinIO".to_owned(),
             ));
         }
-        let mut source = Self {
-            client: engine.import_client(&remote.client).await?,
-            remote,
-            name: options.bucket.clone(),
-            remote_name: options.source_bucket.as_str().to_owned(),
-            facts: SourceInfo {
-                bucket: (options.source_bucket != options.bucket)
-                    .then(|| options.source_bucket.as_str().to_owned()),
-                skipped_settings: options.skipped_settings.clone(),
-                ..SourceInfo::default()
-            },
-            is_finishing: false,
-            checks_etags: true,
-            history: Arc::default(),
-            bucket: BucketId(0),
-            is_versioned: false,
-            is_unsorted: false,
-            was_copied: false,
-            began_ms: 0,
-            newest_listed_ms: None,
-            is_throttled: false,
-            received: None,
+        let (name, remote_name) = (options.bucket.clone(), options.source_bucket.as_str());
+        let facts = SourceInfo {
+            bucket: (options.source_bucket != name).then(|| remote_name.to_owned()),
+            skipped_settings: options.skipped_settings.clone(),
+            ..SourceInfo::default()
         };
+        let mut source = Self::new(engine, remote, name, remote_name, facts).await?;
         source.is_versioned = !options.is_current_only() && source.read_versioning().await?;
         source.probe().await?;
         let head = source.request(Method::HEAD, "").send().await?;

@@ -20,6 +20,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_macros::boxed;
 use holdfast_metadata::links::{Link, LinkSettings};
+use holdfast_model::links::NO_KEY;
 use holdfast_net::Allowance;
 use holdfast_runtime::TokenBucket;
 use holdfast_s3::header::IMPORTER;
@@ -38,7 +39,7 @@ use self::line::TransferLimiter;
 use self::volume::MinioVolume;
 pub use self::volume::{NO_KMS_KEY, is_volume};
 use crate::Engine;
-use crate::import::SpaceLedger;
+use crate::import::{Caches, SpaceLedger};
 
 pub(crate) type Result<T> = std::result::Result<T, TransferError>;
 
@@ -80,15 +81,17 @@ pub(crate) struct Remotes {
     /// If set, this client gets the requests of all links, and their addresses are ignored.
     override_client: Option<Client>,
     pub(crate) space: Arc<SpaceLedger>,
+    pub(crate) caches: Arc<Caches>,
 }
 
 impl Remotes {
-    pub(crate) fn new(override_client: Option<Client>) -> Self {
+    pub(crate) fn new(override_client: Option<Client>, caches: Caches) -> Self {
         Self {
             open: Arc::default(),
             own_id: Arc::default(),
             override_client,
             space: Arc::default(),
+            caches: Arc::new(caches),
         }
     }
 }
@@ -282,7 +285,10 @@ fn credentials(settings: &LinkSettings, secret: &str) -> Credentials {
     let (secret_key, token) = settings.split_secret(secret);
     Credentials {
         key: Key {
-            access_key: settings.access_key.clone(),
+            access_key: match settings.access_key.as_str() {
+                NO_KEY => String::new(),
+                access_key => access_key.to_owned(),
+            },
             secret_key: secret_key.to_owned(),
         },
         session_token: token.map(str::to_owned),
