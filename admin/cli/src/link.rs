@@ -15,6 +15,7 @@ use holdfast_admin_api::grants::{GrantChange, GrantView};
 use holdfast_admin_api::links::registry::{LinkFields, LinksView};
 use holdfast_admin_api::links::routes::{KeyProblem, RoutesView};
 use holdfast_admin_api::units::{bytes, duration};
+use holdfast_model::links::NO_KEY;
 use holdfast_runtime::read_text;
 
 use super::snapshots::text::printable;
@@ -107,7 +108,7 @@ impl LinkGrant {
 }
 
 /// How another store is reached.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct RemoteArgs {
     /// The access key at the other store.
     #[arg(long, value_name = "KEY")]
@@ -118,6 +119,9 @@ pub struct RemoteArgs {
     /// A file with the session token of a temporary key [default: the variable HOLDFAST_REMOTE_SESSION_TOKEN].
     #[arg(long, value_name = "FILE")]
     remote_token_file: Option<PathBuf>,
+    /// Use no key, as for a public dataset.
+    #[arg(long, conflicts_with_all = ["remote_access_key", "remote_secret_file", "remote_token_file"])]
+    no_sign_request: bool,
     /// Whether the bucket goes into the path or the host name [default: path].
     #[arg(long, value_name = "STYLE", value_parser = ["path", "virtual"])]
     remote_addressing: Option<String>,
@@ -149,13 +153,28 @@ pub(super) fn limit(text: &str) -> Result<u64, String> {
     }
 }
 
+/// Derives a link name such as `minio.example.com-9000` from a URL.
+pub(super) fn link_name(url: &str) -> String {
+    let host = url
+        .rsplit(['/', '@'])
+        .find(|it| !it.is_empty())
+        .unwrap_or("source");
+    host.trim()
+        .replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-")
+}
+
 impl RemoteArgs {
+    /// Returns whether no option was given.
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// Returns the fields for a new link, which needs both an access key and a secret.
     pub(super) fn complete_fields(self, url: String) -> anyhow::Result<LinkFields> {
         let fields = self.fields(Some(url))?;
         anyhow::ensure!(
             fields.access_key.is_some() && fields.secret_key.is_some(),
-            "give the other store's key with --remote-access-key, and its secret with --remote-secret-file or {SECRET_VARIABLE}"
+            "give the other store's key with --remote-access-key, and its secret with --remote-secret-file or {SECRET_VARIABLE}. For a public bucket, use --no-sign-request"
         );
         Ok(fields)
     }
@@ -185,11 +204,12 @@ impl RemoteArgs {
             read_text(&file).with_context(|| format!("can't read {}", file.display()))
         };
         let clean = |text: String| text.trim().to_owned();
+        let no_key = self.no_sign_request.then(|| NO_KEY.to_owned());
         Ok(LinkFields {
             url,
             region: self.remote_region,
-            access_key: self.remote_access_key,
-            secret_key: secret.map(clean),
+            access_key: self.remote_access_key.or_else(|| no_key.clone()),
+            secret_key: secret.map(clean).or(no_key),
             session_token: token.map(clean),
             virtual_hosted: self.remote_addressing.map(|it| it == "virtual"),
             ca_pem: self.remote_ca_file.map(read).transpose()?.map(clean),

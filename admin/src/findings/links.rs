@@ -1,4 +1,4 @@
-//! Findings about imports, and about replication to other buckets.
+//! Findings about imports and caches, and about replication to other buckets.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
 //! the next step. A *route* is the replication of one bucket to one destination bucket. A *volume*
@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
+use holdfast_admin_api::links::caches::CacheView;
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::RouteView;
 use holdfast_admin_api::units::{count, duration};
@@ -17,7 +18,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 
 use super::facts::Facts;
 use super::minio_volume;
-use crate::links::views::{import_view, missing_worker, route_view};
+use crate::links::views::{cache_views, import_view, missing_worker, route_view};
 
 /// Maximum replication lag for rules without `ReplicationTime`.
 const DEFAULT_OBJECTIVE_SECONDS: u64 = 15 * 60;
@@ -25,6 +26,7 @@ const DEFAULT_OBJECTIVE_SECONDS: u64 = 15 * 60;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LinkFacts {
     pub(crate) routes: Vec<RouteView>,
+    pub(crate) caches: Vec<CacheView>,
     /// The imports that still read from their source.
     pub(crate) imports: Vec<ImportView>,
     /// The number of open conflicts of each of these imports, by bucket. A *conflict*, or
@@ -55,6 +57,7 @@ impl LinkFacts {
         let volume_imports = minio_volume::volume_imports(&metadata, &imports).await?;
         Ok(Self {
             import_differences,
+            caches: cache_views(&metadata).await?,
             minio_rerun_buckets: minio_volume::minio_rerun_buckets(&imports),
             release: engine.release_outlook(&imports).await?,
             changed_volumes: minio_volume::changed_volumes(&volume_imports).await,
@@ -68,6 +71,7 @@ impl LinkFacts {
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let Some(LinkFacts {
         routes,
+        caches,
         imports,
         import_differences,
         ..
@@ -98,7 +102,23 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 "`holdfast admin import status` shows the keys and the causes.",
             )
         });
-    routes.into_iter().chain(imports).collect()
+    let failure = |it: &CacheView| {
+        Some(format!(
+            "cache {} is failing: {}",
+            it.bucket,
+            it.error.as_ref()?
+        ))
+    };
+    let caches = summary(caches.iter().filter_map(failure)).map(|cause| {
+        Finding::new(
+            Warning,
+            Code::CacheFailing,
+            cause,
+            "Reads that need the source may fail, and objects may not be copied. Pinned prefixes that are ready are served.",
+            "`holdfast admin cache status` shows the cause for each cache.",
+        )
+    });
+    routes.into_iter().chain(imports).chain(caches).collect()
 }
 
 fn summary(mut causes: impl Iterator<Item = String>) -> Option<String> {

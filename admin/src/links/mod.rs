@@ -1,7 +1,8 @@
-//! Handlers for other stores: links, replication to other buckets, and imports.
+//! Handlers for other stores: links, replication to other buckets, imports and caches.
 //!
 //! A *link* is another S3 service, registered with its address and a key.
 
+pub(crate) mod caches;
 pub(crate) mod differences;
 pub(crate) mod imports;
 pub(crate) mod registry;

@@ -14,6 +14,7 @@ use holdfast_links::{NO_KMS_KEY, Remote, is_volume};
 use holdfast_metadata::grants::GrantKind;
 use holdfast_metadata::links::{Link, LinkSettings};
 use holdfast_model::bucket_name::is_remote_name;
+use holdfast_model::links::NO_KEY;
 use sha2::{Digest as _, Sha256};
 
 use crate::grants;
@@ -74,7 +75,7 @@ fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkS
     };
     let is_volume = is_volume(&settings.url);
     if is_volume {
-        settings.access_key = "-".to_owned();
+        settings.access_key = NO_KEY.to_owned();
     }
     for (what, text) in (!is_volume)
         .then_some(("address", &settings.url))
@@ -106,6 +107,7 @@ fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkS
     }
     let secret = fields.secret_key.filter(|it| !it.is_empty());
     let secret = secret.or_else(|| is_volume.then(|| NO_KMS_KEY.to_owned()));
+    let secret = secret.or_else(|| (settings.access_key == NO_KEY).then(|| NO_KEY.to_owned()));
     let mut secret =
         secret.ok_or_else(|| AdminError::invalid("the other store's secret key is missing"))?;
     secret.extend(token.map(|it| format!("\n{it}")));
@@ -188,10 +190,15 @@ async fn store(
     settings: LinkSettings,
     secret: String,
 ) -> Reply<LinkView> {
-    Remote::open(settings.clone(), secret.clone())
-        .await?
-        .buckets()
-        .await?;
+    let remote = Remote::open(settings.clone(), secret.clone()).await?;
+    if settings.access_key != NO_KEY || is_volume(&settings.url) {
+        // No store lists its buckets without a key, so only a link with one can be tested.
+        remote.buckets().await?;
+    } else if !admin.metadata.is_upgraded().await? {
+        return Err(AdminError::conflict(
+            "processes of an older release may still run, and they can't use a link without a key: upgrade them all first",
+        ));
+    }
     admin
         .metadata
         .put_link(name, settings.clone(), secret)

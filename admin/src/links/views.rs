@@ -1,12 +1,15 @@
-//! Converts imports and routes to their API types, for the handlers and for the status. A *route*
+//! Converts imports, caches and routes to their API types, for the handlers and for the status. A *route*
 //! is the replication of one bucket to one destination bucket.
 
+use holdfast_admin_api::links::caches::CacheView;
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::{KeyProblem, RouteView};
 use holdfast_links::{set_aside_bucket, workers};
 use holdfast_metadata::cluster::ProcessHeartbeat;
+use holdfast_metadata::imports::caches::CacheRecord;
 use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem};
 use holdfast_metadata::links::{Route, RouteStatus};
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 
 pub(crate) fn import_view(import: Import) -> ImportView {
@@ -64,6 +67,39 @@ pub(crate) fn missing_worker(
     };
     (import.phase.is_running() && regions.all(|it| it.as_str() != import.region)).then(|| format!(
         "region {} has no running worker. To continue in another region, run `holdfast admin import {step} {}` there", import.region, import.bucket))
+}
+
+/// Returns all caches.
+pub(crate) async fn cache_views(metadata: &Metadata) -> Result<Vec<CacheView>, MetadataError> {
+    let mut views = Vec::new();
+    for record in metadata.caches(None).await? {
+        views.push(cache_view(metadata, record).await?);
+    }
+    Ok(views)
+}
+
+pub(super) async fn cache_view(
+    metadata: &Metadata,
+    record: CacheRecord,
+) -> Result<CacheView, MetadataError> {
+    let usage = metadata.bucket_usage(record.bucket).await?;
+    let (cache, counts) = (record.cache, record.counts);
+    Ok(CacheView {
+        bucket: record.name,
+        link: cache.link,
+        source_bucket: cache.source_bucket,
+        region: cache.region.to_string(),
+        budget_bytes: cache.budget_bytes,
+        max_stale_seconds: cache.max_stale_seconds,
+        objects: usage.versions,
+        bytes: usage.bytes,
+        hits: counts.hits,
+        misses: counts.misses,
+        fetched_bytes: counts.fetched_bytes,
+        saved_bytes: counts.served_bytes.saturating_sub(counts.fetched_bytes),
+        is_removed: cache.is_removed,
+        error: record.error,
+    })
 }
 
 pub(super) fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {

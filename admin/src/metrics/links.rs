@@ -1,17 +1,56 @@
-//! Metrics on imports, and on replication to other buckets.
+//! Metrics on imports and caches, and on replication to other buckets.
 //!
 //! A *route* is the replication of one bucket to one destination bucket. A *difference* (or
 //! conflict) is a key or setting that differs between the two sides and waits for the operator's
 //! choice.
 
+use holdfast_admin_api::links::caches::CacheView;
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::RouteView;
 
 use super::buckets::MAX_BUCKETS;
-use super::page::{Page, Row, gauge, label};
+use super::page::{Page, Row, counter, gauge, label};
 use crate::findings::links::LinkFacts;
 
+fn export_caches(caches: &[CacheView], page: &mut Page) {
+    let rows: [Row<&CacheView>; 6] = [
+        gauge(
+            "holdfast_cache_budget_bytes",
+            "The most bytes that the cache keeps.",
+            |it| it.budget_bytes,
+        ),
+        gauge(
+            "holdfast_cache_stored_bytes",
+            "The size of the cache's copies.",
+            |it| it.bytes,
+        ),
+        counter(
+            "holdfast_cache_hits_total",
+            "Reads that a stored copy served.",
+            |it| it.hits,
+        ),
+        counter(
+            "holdfast_cache_misses_total",
+            "Reads of an object without a usable copy.",
+            |it| it.misses,
+        ),
+        counter(
+            "holdfast_cache_fetched_bytes_total",
+            "Bytes received from the cache's source.",
+            |it| it.fetched_bytes,
+        ),
+        gauge(
+            "holdfast_cache_saved_bytes",
+            "Bytes served, minus bytes fetched. It falls while a pin is copied.",
+            |it| it.saved_bytes,
+        ),
+    ];
+    let caches = caches.iter().take(MAX_BUCKETS);
+    page.export_each(&rows, caches.map(|it| (label("bucket", &it.bucket), it)));
+}
+
 pub(super) fn export(facts: &LinkFacts, page: &mut Page) {
+    export_caches(&facts.caches, page);
     let rows: [Row<&RouteView>; 5] = [
         gauge(
             "holdfast_link_differences",

@@ -1,4 +1,4 @@
-// Imports from other stores, and replication to other buckets.
+// Imports and caches of other stores, and replication to other buckets.
 
 import { admin, may } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
@@ -12,8 +12,9 @@ const SHOWN_DIFFERENCES = 50;
 const SHOWN_BUCKETS = 10;
 
 async function load() {
-  const [{ imports }, { routes }] = await Promise.all([
+  const [{ imports }, { caches }, { routes }] = await Promise.all([
     may("ListImports") ? admin("GET", "imports") : { imports: [] },
+    may("ListCaches") ? admin("GET", "caches") : { caches: [] },
     admin("GET", "link-status"),
   ]);
   const troubled = [...imports, ...routes].filter((it) => it.differences || it.problems).map((it) => it.bucket);
@@ -22,7 +23,7 @@ async function load() {
     const page = await admin("GET", `buckets/${bucket}/differences`, { query: { limit: SHOWN_DIFFERENCES } });
     return { bucket, ...page };
   }));
-  return { imports, routes, pages };
+  return { imports, caches, routes, pages };
 }
 
 export function linksPage() {
@@ -32,11 +33,12 @@ export function linksPage() {
       "Buckets that come from another store, or that are replicated to another bucket.",
       may("StartImport") && button("Start import", startImport, { look: "primary", symbol: "plus" }),
     ),
-    live(3, load, ({ imports, routes, pages }) => [
+    live(3, load, ({ imports, caches, routes, pages }) => [
       imports.length > 0 && importsCard(imports),
+      caches.length > 0 && cachesCard(caches),
       routes.length > 0 && routesCard(routes),
       pages.filter((it) => it.differences.length).map(differencesCard),
-      !imports.length && !routes.length &&
+      !imports.length && !caches.length && !routes.length &&
       empty(
         "replication",
         "No imports or links",
@@ -45,6 +47,7 @@ export function linksPage() {
     ]),
     commands({
       "Imports": holdfast("import", "status"),
+      "Caches": holdfast("cache", "status"),
       "Replication to other buckets": holdfast("link", "status"),
     }),
   ];
@@ -99,6 +102,27 @@ function importsCard(imports) {
         `The source has deleted ${count(it.deleted_at_source, "version")} after the copy: kept here.`,
       )
     ),
+  );
+}
+
+function cachesCard(caches) {
+  const state = (it) => {
+    if (it.is_removed) return badge("removing", "info");
+    return it.error ? badge("failing", "warning") : badge("serving", "good");
+  };
+  return card(
+    "Caches",
+    null,
+    table([
+      ["Bucket", (it) => name(it.bucket), "main"],
+      ["Source", (it) => name(`${it.link}/${it.source_bucket}`), "wide"],
+      ["State", state],
+      ["Size", (it) => `${bytes(it.bytes)} of ${bytes(it.budget_bytes)}`, "number wide"],
+      ["Hits", (it) => `${number(it.hits)} of ${number(it.hits + it.misses)}`, "number"],
+      ["Fetched", (it) => bytes(it.fetched_bytes), "number wide"],
+      ["Saved", (it) => bytes(it.saved_bytes), "number"],
+    ], caches),
+    caches.map((it) => it.error && notice("warning", `${it.bucket} is failing`, it.error)),
   );
 }
 

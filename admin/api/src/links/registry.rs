@@ -41,7 +41,7 @@ pub struct LinkFields {
     pub url: Option<String>,
     /// The region of signatures. By default `us-east-1`.
     pub region: Option<String>,
-    /// The key at that service.
+    /// The key at that service. With `-`, requests are not signed, and no `secret_key` is needed.
     pub access_key: Option<String>,
     /// Its secret.
     pub secret_key: Option<String>,

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::Buckets;
 use super::minio_export::KMS_VARIABLE;
 use crate::Admin;
-use crate::link::{RemoteArgs, problem_lines};
+use crate::link::{RemoteArgs, link_name, problem_lines};
 use crate::snapshots::text::printable;
 use crate::text::progress::{Position, Progress};
 
@@ -194,16 +194,6 @@ impl Admin {
         anyhow::ensure!(is_complete, "not everything can be imported");
         Ok(())
     }
-}
-
-/// Derives a link name such as `minio.example.com-9000` from a URL.
-fn link_name(url: &str) -> String {
-    let host = url
-        .rsplit(['/', '@'])
-        .find(|it| !it.is_empty())
-        .unwrap_or("source");
-    host.trim()
-        .replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-")
 }
 
 fn started(outcomes: &BTreeMap<String, Outcome>) -> String {

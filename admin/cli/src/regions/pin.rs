@@ -361,12 +361,15 @@ fn ensure_not_stuck(pin: &PinStatus) -> anyhow::Result<()> {
         PinState::OverBudget => bail!(
             "the pin needs {} of the budget for copies on demand in {region}, and that much is not free. Release other \
              pins, or have an operator raise it: `holdfast admin policy update POLICY --copy-on-demand \
-             region={region},reads=never,budget=SIZE`. The pin then continues",
-            bytes(pin.needed_bytes)
+             region={region},reads=never,budget=SIZE`, or for a cache of another store `holdfast admin cache update {} \
+             --budget SIZE`. The pin then continues",
+            bytes(pin.needed_bytes),
+            pin.bucket
         ),
         PinState::Lost => bail!(
             "some of the objects can't be read in any region. `holdfast admin replication lost` lists those that were lost \
-             with a region, and `holdfast admin status` reports damaged ones"
+             with a region, and `holdfast admin status` reports damaged ones. For a cache of another store, \
+             `holdfast admin cache status` names the cause"
         ),
         PinState::Changing => bail!(
             "some objects keep being replaced before they arrive in {region}, which has the others: pin a prefix that is \

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use holdfast_admin_api::grants::GrantView;
 use holdfast_admin_api::links::registry::LinkFields;
+use holdfast_model::links::NO_KEY;
 use holdfast_runtime::read_text;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -22,6 +23,9 @@ pub(in crate::apply) struct LinkEntry {
     url: String,
     region: Option<String>,
     access_key: Option<String>,
+    /// Whether requests are not signed.
+    #[serde(default)]
+    anonymous: bool,
     secret_file: Option<PathBuf>,
     token_file: Option<PathBuf>,
     addressing: Option<Addressing>,
@@ -81,6 +85,13 @@ impl LinkEntry {
         let load = |file: &PathBuf| read(&folder.join(file));
         self.secret = self.secret_file.as_ref().map(load).transpose()?;
         self.token = self.token_file.as_ref().map(load).transpose()?;
+        if self.anonymous {
+            ensure!(
+                self.access_key.is_none() && self.secret.is_none() && self.token.is_none(),
+                "with `anonymous = true`, leave out `access_key`, `secret_file` and `token_file`"
+            );
+            (self.access_key, self.secret) = (Some(NO_KEY.to_owned()), Some(NO_KEY.to_owned()));
+        }
         if let Some(ca) = self
             .ca
             .as_mut()
