@@ -334,7 +334,8 @@ class AwsRequest(Request):
 
     def forward(self):
         try:
-            check_signature(self)
+            if "authorization" in self.headers or self.path.partition("?")[0].split("/")[1] not in self.server.public:
+                check_signature(self)
             with self.server.lock:
                 return self.run(*parse(self))
         except S3Error as refusal:
@@ -359,11 +360,11 @@ class AwsRequest(Request):
 
 
 class Aws(Store):
-    """`front` is its server, whose `respond` can replace responses."""
+    """`front` is its server, whose `respond` can replace responses. The buckets in `front.public` need no key."""
 
     def start(self):
         self.front = Vendor(handler=AwsRequest)
-        self.front.buckets, self.front.lock, self.s3_url = {}, threading.Lock(), self.front.s3_url
+        self.front.buckets, self.front.public, self.front.lock, self.s3_url = {}, set(), threading.Lock(), self.front.s3_url
 
     def __exit__(self, *_):
         self.front.__exit__()

@@ -14,14 +14,17 @@ def error(status, code, message="", headers=None):
 
 
 class Vendor(http.server.ThreadingHTTPServer):
-    """`respond(request)` returns (status, headers, body), or None for the store's response. `requests` has all so far."""
+    """`respond(request)` returns (status, headers, body), or None for the store's response. `requests` has all so far.
+
+    `sent` has the size of each response to a GET of an object.
+    """
 
     request_queue_size = 256
 
     def __init__(self, store=None, handler=None):
         super().__init__(("127.0.0.1", free_port()), handler or Request)
         self.target, self.s3_url = store and store.s3_url.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
-        self.requests, self.respond = [], lambda _: None
+        self.requests, self.sent, self.respond = [], [], lambda _: None
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
 
     def __exit__(self, *_):
@@ -52,6 +55,8 @@ class Request(http.server.BaseHTTPRequestHandler):
         # One handler serves all requests of a connection.
         self.server.requests.append(copy.copy(self))
         status, headers, body = self.server.respond(self) or self.forward()
+        if self.command == "GET" and self.key:
+            self.server.sent.append(len(body))
         with contextlib.suppress(ConnectionError):
             self.send_response_only(status)
             for header in (self.own_headers(body) | headers).items():
