@@ -27,7 +27,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ),
     (
         "links",
-        "gateway identity metadata minio model net workers s3 s3-client types",
+        "gateway identity metadata minio model net workers s3 s3-client sealing types",
     ),
     (
         "workers",

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use holdfast_admin::storage::drives::{DriveHost, NodeDrives};
-use holdfast_remote::RemoteStore;
+use holdfast_remote::{LocalSpool, RemoteStore};
+use holdfast_types::spool::Spool;
 use holdfast_types::{FileStore, FragmentStore, JournalStore};
 use holdfast_workers::{Copier, CopyHelper, NodeWatch, SafePoints, Workers};
 
@@ -31,6 +32,14 @@ impl Drives<'_> {
         match self {
             Self::Local(node) => node.fragments(),
             Self::Remote(nodes) => Arc::new(nodes.with_spool_in(cluster.region.clone())),
+        }
+    }
+
+    /// Returns the spool in which the readers of a cache bucket share the blocks of its source.
+    pub(super) fn spool(self, cluster: &Cluster) -> Arc<dyn Spool> {
+        match self {
+            Self::Local(node) => Arc::new(LocalSpool::new(node.fragments())),
+            Self::Remote(nodes) => nodes.spool_in(cluster.region.clone()),
         }
     }
 

@@ -85,7 +85,7 @@ impl Gateway {
         })
         .with_compatibility(compatibility(&settings.s3))
         .with_kms(settings.kms.open(&metrics)?);
-        let links = holdfast_links::Engine::new(operations);
+        let links = holdfast_links::Engine::with_spool(operations, parts.drives.spool(cluster));
         let operations = links.gateway().clone();
         let audit = match settings.audit.open(&operations, clock)? {
             Some(target) => {

@@ -45,6 +45,8 @@ pub use placement::reencode::{ReencodeHandle, ReencodeStatus, Reencoder};
 pub use placement::relocate::Relocator;
 pub use placement::spread::{SpreadHandle, Spreader};
 pub use placement::task_queue::MoveWorker;
+pub use regions::demand::plan::{Evictable, Plan, Space, Victim, WantedBlob};
+pub use regions::demand::read_counts::{ReadCounts, Reads};
 pub use regions::safe_points::SafePoints;
 pub use regions::{Copier, CopyHelper};
 pub use runner::lease::{LeaseTiming, Leases};

@@ -30,6 +30,7 @@ topics![
     iam::explain,
     iam::sessions,
     iam::keys,
+    links::caches,
     links::differences,
     links::imports,
     links::registry,

@@ -125,6 +125,7 @@ pub enum Code {
     DenyBypassed,
     LinkFailing,
     ImportFailing,
+    CacheFailing,
     MinioVolume,
     MinioSettingIgnored,
     HiddenFolder,

@@ -262,7 +262,7 @@ impl Run<'_> {
         let mut request = change.request.clone();
         // Pruning counts the data left on the drives, and adding a link (another S3 service) tests
         // the connection to it, so both are slow. Other changes time out early and are retried.
-        request.is_slow = matches!(change.stage, Stage::Link | Stage::Prune);
+        request.is_slow = matches!(change.stage, Stage::Link | Stage::Cache | Stage::Prune);
         let response = match self.admin.client.send(request).await {
             Ok(response) => response,
             Err(error) => return Outcome::Unavailable(format!("{error:#}")),
@@ -324,6 +324,9 @@ impl Run<'_> {
         }
         if !self.file.link.is_empty() {
             self.read_links(cluster).await?;
+        }
+        if self.file.bucket.iter().any(|it| it.cache.is_some()) {
+            cluster.caches = self.get(api::ListCaches.request()).await?.caches;
         }
         let has_events = |it: &BucketEntry| it.events.iter().flatten().next().is_some();
         if !self.file.webhook.is_empty() || self.file.bucket.iter().any(has_events) {

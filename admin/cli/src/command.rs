@@ -91,6 +91,9 @@ pub enum TopicCommand {
     /// Move buckets in from another S3 store, and users and keys from a MinIO.
     #[command(subcommand)]
     Import(crate::import::ImportCommand),
+    /// Serve a bucket of another S3 store, and keep the objects that are read most.
+    #[command(subcommand)]
+    Cache(crate::cache::CacheCommand),
     /// Replicate buckets to other S3 services.
     #[command(subcommand)]
     Link(crate::link::LinkCommand),
@@ -225,6 +228,7 @@ impl TopicCommand {
             Self::Fork(command) => admin.fork(command).await,
             Self::Iam(args) => admin.iam(args).await,
             Self::Import(command) => admin.import(command).await,
+            Self::Cache(command) => admin.cache(command).await,
             Self::Link(command) => admin.link(command).await,
             Self::Trace(args) => admin.trace(args).await,
             Self::Policy(command) => admin.policy(command).await,

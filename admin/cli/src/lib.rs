@@ -7,6 +7,7 @@
 
 pub mod apply;
 mod buckets;
+mod cache;
 pub mod client;
 pub mod command;
 pub mod https;

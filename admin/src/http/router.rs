@@ -60,6 +60,7 @@ const ON_ADMIN: &[&[Binding<Admin>]] = &[
     crate::maintenance::backups::HANDLERS,
     crate::maintenance::clock::HANDLERS,
     crate::storage::drives::HANDLERS,
+    crate::links::caches::HANDLERS,
     crate::links::imports::HANDLERS,
     crate::links::registry::HANDLERS,
     crate::links::release::HANDLERS,

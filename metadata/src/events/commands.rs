@@ -131,6 +131,9 @@ pub async fn set_notifications(
     test: Option<String>,
 ) -> Result<Vec<String>> {
     let (BucketId(bucket), old) = buckets::commands::lock_with_notification(tx, name).await?;
+    if !rules.is_empty() {
+        crate::imports::caches::refuse_events(tx, BucketId(bucket)).await?;
+    }
     let webhooks: BTreeSet<&str> = rules.iter().map(|rule| rule.webhook.as_str()).collect();
     let numbers = lock_webhooks(tx, &webhooks).await?;
     let missing = |webhook: &&&str| !numbers.contains_key(**webhook);

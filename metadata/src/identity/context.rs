@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::access::backup_objects::DEFAULT_KEY_PREFIX;
 use crate::error::{MetadataError, Result};
+use crate::imports::caches::Cache;
 use crate::model::{Bucket, Policy};
 use crate::sql::Row;
 
@@ -137,6 +138,8 @@ pub struct BucketContext {
     pub cors: Option<String>,
     /// The website configuration, as the gateway stored it.
     pub website: Option<String>,
+    /// Set if the bucket is a cache.
+    pub cache: Option<Cache>,
     /// Whether a metadata backup was ever written to the bucket.
     pub holds_backups: bool,
     /// The keys of backups that were given a name. Use [`BucketContext::is_backup`].

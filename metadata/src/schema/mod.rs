@@ -192,17 +192,23 @@ const STEPS: &[Step] = &[
             include_str!("0024_personal_sessions.sql")
         ),
     },
+    Step {
+        version: 25,
+        oldest_binary: "0.23.0",
+        only_adds: true,
+        sql: include_str!("0025_caches.sql"),
+    },
     // Examples of future steps, to test restoring backups and journals from an older schema.
     #[cfg(test)]
     Step {
-        version: 25,
+        version: 26,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 26,
+        version: 27,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",

@@ -142,6 +142,7 @@ impl Admin {
         let mut acls = Vec::new();
         let buckets = self.all_buckets().await?.buckets;
         let mut histories = self.history_settings().await?;
+        let mut caches = self.cache_values().await?;
         let progress = Progress::start(self.json, "exporting buckets");
         for (done, bucket) in buckets.iter().enumerate() {
             progress.set(Position::new(
@@ -160,7 +161,7 @@ impl Admin {
                 .await
                 .with_context(|| format!("can't export bucket {}", bucket.name))?;
             let history = histories.remove(&bucket.name).unwrap_or_default();
-            file.push(with_history(entry, &history));
+            file.push(with_history(entry, &history).with("cache", caches.remove(&bucket.name)));
         }
         Ok(acls)
     }

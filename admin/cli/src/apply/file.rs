@@ -4,6 +4,7 @@
 //! Each `*Entry` type is one section of the file. A field that is `None` was omitted, and `apply`
 //! leaves that setting unchanged.
 
+mod caches;
 mod history;
 mod iam;
 mod keys;
@@ -41,6 +42,7 @@ use holdfast_types::{DriveClass, FailureDomain, Layout, Region};
 use serde::Deserialize;
 use toml::Spanned;
 
+pub(super) use self::caches::CacheEntry;
 use self::iam::IamPolicyEntry;
 pub(super) use self::iam::{AccountEntry, HolderEntry};
 pub(super) use self::keys::KeyEntry;
@@ -207,6 +209,7 @@ macro_rules! bucket_entry {
             pub(super) change_feed: Option<OrOff>,
             #[serde(default, deserialize_with = "history::schedules")]
             pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+            pub(super) cache: Option<CacheEntry>,
             cors: Option<Vec<CorsRuleView>>,
             encryption: Option<EncryptionView>,
             tags: Option<BTreeMap<String, String>>,

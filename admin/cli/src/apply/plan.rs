@@ -15,6 +15,7 @@ mod account_limits;
 mod bandwidth;
 mod bucket_access;
 mod buckets;
+mod caches;
 mod configuration;
 mod difference;
 mod gateway;
@@ -40,6 +41,7 @@ use holdfast_admin_api::endpoint::ApiRequest;
 use holdfast_admin_api::iam::account_limits::AccountLimitsView;
 use holdfast_admin_api::iam::bucket_access::BucketAccessView;
 use holdfast_admin_api::iam::entities::EntityView;
+use holdfast_admin_api::links::caches::CacheView;
 use holdfast_admin_api::links::registry::LinkView;
 use holdfast_admin_api::maintenance::workers::WorkersView;
 use holdfast_admin_api::regions::bandwidth::BandwidthLimitView;
@@ -77,6 +79,8 @@ pub(super) struct Cluster {
     pub(super) workers: Option<WorkersView>,
     /// `None` if the file has no `[[link]]`.
     pub(super) links: Option<Vec<LinkView>>,
+    /// All caches, if the file has one.
+    pub(super) caches: Vec<CacheView>,
     /// The links that have the file's access key but a different secret.
     pub(super) outdated_secrets: Vec<String>,
     /// The note names of the directories that lack the file's bind password.
@@ -156,6 +160,7 @@ pub(super) enum Stage {
     BucketAccess,
     Key,
     Link,
+    Cache,
     AccountGrant,
     Prune,
 }
@@ -205,6 +210,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions) 
     account_limits::plan(file, cluster, options, &mut plan);
     bandwidth::plan(file, cluster, options, &mut plan);
     links::plan(file, cluster, options, &mut plan);
+    caches::plan(file, cluster, options, &mut plan);
     gateway::plan(file, cluster, options, &mut plan);
     workers::plan(file, cluster, options, &mut plan);
     webhooks::plan(file, cluster, options, &mut plan);
@@ -221,6 +227,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     regions::note(file, cluster, &mut current);
     bandwidth::note(file, cluster, &mut current);
     links::note(file, cluster, &mut current);
+    caches::note(file, cluster, &mut current);
     gateway::note(file, cluster, &mut current);
     workers::note(file, cluster, &mut current);
     webhooks::note(file, cluster, &mut current);

@@ -33,6 +33,7 @@ use crate::identity::{
     AccountRecord, BucketContext, Caller, CallerSecret, Context, Generation, IamGroup, IamRole,
     IamUser, OidcProvider, SESSION_KEY_PREFIX, SessionRecord, SessionRights, SessionSource,
 };
+use crate::imports::caches;
 use crate::links::Person;
 use crate::snapshots::base_denies;
 use crate::sql::{Row, Tx, values};
@@ -71,7 +72,7 @@ macro_rules! context {
              LEFT JOIN accounts ON account_id = COALESCE(own.owner_id, '100000000001') WHERE own.name = $2 \
              UNION ALL SELECT 'setting', own.name, own.value, NULL, NULL, NULL FROM bucket_settings AS own \
              WHERE own.bucket_id = (SELECT bucket_id FROM buckets WHERE name = $2) \
-             AND (own.name IN ('cors', 'tags', 'base_denies', 'audit_log', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
+             AND (own.name IN ('cache', 'cors', 'tags', 'base_denies', 'audit_log', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
              UNION ALL SELECT 'backup', substr(place, length($3) + 1), NULL, NULL, NULL, NULL FROM backups \
              WHERE substr(place, 1, length($3)) = $3",
             $($more,)?
@@ -475,6 +476,7 @@ impl Parts {
         let bucket = buckets::commands::read(&row.without(PART_COLUMNS - 1))?;
         let (ownership, block) = (settings.ownership()?, settings.block()?);
         let policy_text = settings.0.remove(bucket::POLICY);
+        let cache = settings.0.remove(caches::SETTING);
         let mut bases = Vec::new();
         if settings.0.contains_key(base_denies::SETTING) {
             for base_denies::Base { name, policy, tags } in
@@ -506,6 +508,7 @@ impl Parts {
             tags: settings.tags()?,
             cors: settings.0.remove("cors"),
             website: settings.0.remove(bucket::WEBSITE),
+            cache: cache.as_deref().map(caches::parse).transpose()?,
             holds_backups: !self.backup_keys.is_empty(),
             backup_keys: self.backup_keys,
         }))

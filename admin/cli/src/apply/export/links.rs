@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::links::caches::CacheView;
 use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView};
+use holdfast_model::links::NO_KEY;
+use toml::Value;
 
-use super::document::{Document, Entry, list, size};
+use super::document::{Document, Entry, duration, list, size, table};
 use super::string_table;
 use crate::Admin;
 
@@ -21,6 +24,29 @@ impl Admin {
             file.push(entry(link)?);
         }
         Ok(())
+    }
+
+    /// Returns the `cache` of each bucket that is one. If the access key may not list them, only
+    /// warns.
+    pub(super) async fn cache_values(&self) -> anyhow::Result<BTreeMap<String, Value>> {
+        let Some(view) = self.fetch_if_allowed(api::ListCaches).await? else {
+            eprintln!(
+                "warning: the export shows caches as ordinary buckets, because this key lacks admin:ListCaches"
+            );
+            return Ok(BTreeMap::new());
+        };
+        let value = |it: CacheView| {
+            let is_renamed = it.source_bucket != it.bucket;
+            let max_stale = Some(it.max_stale_seconds).filter(|it| *it > 0);
+            let fields = [
+                ("link", Some(it.link.into())),
+                ("bucket", is_renamed.then(|| it.source_bucket.into())),
+                ("budget", Some(size(it.budget_bytes))),
+                ("max_stale", max_stale.map(duration)),
+            ];
+            (it.bucket, table(fields))
+        };
+        Ok(view.caches.into_iter().map(value).collect())
     }
 
     /// Exports the webhooks. If the access key may not list them, only warns.
@@ -54,6 +80,8 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         true => "To create this link in another store, add access_key, secret_file and token_file.",
         false => "To create this link in another store, add secret_file.",
     };
+    // A link to MinIO's folders has no key either.
+    let is_anonymous = link.access_key == NO_KEY && !link.url.starts_with('/');
     let grants = link.grants.into_iter();
     let grants: BTreeMap<String, String> = grants
         .filter_map(|it| Some((it.remote_bucket?, it.account)))
@@ -66,8 +94,9 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         )
         .with(
             "access_key",
-            (!link.is_temporary).then_some(link.access_key),
+            (!link.is_temporary && !is_anonymous).then_some(link.access_key),
         )
+        .with("anonymous", is_anonymous.then_some(true))
         .with("addressing", link.virtual_hosted.then_some("virtual"))
         .with("ca", link.ca_pem)
         .with("allow_private", link.allow_private.then_some(true))
@@ -75,5 +104,5 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         .with("limit", link.bytes_per_second.map(size))
         .with("parallel", parallel.map(u32::try_from).transpose()?)
         .with("grants", string_table(&grants))
-        .with_comment(Some(comment)))
+        .with_comment((!is_anonymous).then_some(comment)))
 }
