@@ -7,21 +7,25 @@
 //! lock. A change is therefore always matched against the right rules, however late the log is
 //! read.
 
+pub(crate) mod backlogs;
 pub(crate) mod change_log;
 pub(crate) mod commands;
 mod dead_letters;
 mod methods;
 pub(crate) mod queries;
+pub(crate) mod webhooks;
 
 use serde::{Deserialize, Serialize};
 
 use crate::links::RuleAuthor;
 use crate::model::{BucketId, ChangeCursor};
 
-pub use holdfast_model::notification::decode_filter;
+pub use self::backlogs::{BACKLOG_LIMIT_SETTING, CHANGE_LOG_BOUNDS, WebhookBacklog};
+pub use crate::identity::rule_authors::reader::ObjectReader;
+pub use holdfast_model::notification::{EventFormat, WebhookOptions, decode_filter};
 
-/// An HTTP endpoint to which events are posted. An operator creates it.
-#[derive(Clone, PartialEq, Eq)]
+/// An HTTP endpoint or a broker to which events are sent. An operator creates it.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Webhook {
     /// Its name, as used in ARNs.
     pub name: String,
@@ -29,18 +33,22 @@ pub struct Webhook {
     pub number: u64,
     /// Its address and settings.
     pub detail: WebhookDetail,
-    /// Sent as a bearer token.
-    pub token: Option<String>,
+    /// Its secrets. `None` if this process can't decrypt them, and in an update that keeps them.
+    pub secrets: Option<WebhookSecrets>,
 }
 
-impl std::fmt::Debug for Webhook {
-    /// Never shows the token.
+/// The secrets of a [`Webhook`].
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct WebhookSecrets {
+    /// The token, or the password of a broker's user.
+    pub token: Option<String>,
+    /// The private key of the client certificate, in PEM.
+    pub client_key: Option<String>,
+}
+
+impl std::fmt::Debug for WebhookSecrets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Webhook")
-            .field("name", &self.name)
-            .field("number", &self.number)
-            .field("detail", &self.detail)
-            .finish_non_exhaustive()
+        f.debug_struct("WebhookSecrets").finish_non_exhaustive()
     }
 }
 
@@ -60,6 +68,16 @@ pub struct WebhookDetail {
     pub allow_link_local: bool,
     /// When the webhook was created.
     pub created_ms: u64,
+    /// Its format, TLS settings and sign-in.
+    #[serde(default, skip_serializing_if = "WebhookOptions::is_default")]
+    pub options: WebhookOptions,
+}
+
+impl WebhookDetail {
+    /// Whether the address is that of Kafka or NATS.
+    pub fn is_broker(&self) -> bool {
+        self.url.starts_with("kafka:") || self.url.starts_with("nats:")
+    }
 }
 
 /// One notification rule of a bucket: the events to report, and the webhook that receives them.
@@ -94,6 +112,10 @@ pub struct NotificationRule {
     /// stored the rule, which allowed only the first account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner_id: Option<String>,
+    /// Whether the key that saved the rule had all rights of the author, and no limit of its own.
+    /// Only then do the author's rights decide whether events carry the objects' metadata.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_author_rights: bool,
 }
 
 impl NotificationRule {

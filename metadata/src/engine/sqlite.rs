@@ -117,6 +117,10 @@ impl SqliteEngine {
         })
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        self.files.path()
+    }
+
     /// See [`super::Engine::now_ms`].
     pub(super) fn now_ms(&self) -> u64 {
         self.engine_context.clock.now_ms()

@@ -9,54 +9,11 @@ use holdfast_metadata_macros::command;
 
 use crate::buckets;
 use crate::error::{MetadataError, Result};
-use crate::events::{NotificationRule, Webhook, queries, webhook_consumer};
+use crate::events::{NotificationRule, queries, webhook_consumer};
 use crate::grants::{self, GrantKind};
 use crate::identity::writes;
 use crate::model::BucketId;
 use crate::sql::{Tx, oldest_running, values};
-
-/// Creates a webhook and returns its number. The webhook is notified of changes committed from
-/// now on.
-///
-/// # Errors
-/// `Exists`.
-#[command]
-pub async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
-    let detail = crate::engine::apply::json(&webhook.detail)?;
-    let inserted = tx
-        .fetch_one(
-            "INSERT INTO webhooks (name, detail, token) VALUES ($1, $2, $3) \
-             ON CONFLICT (name) DO NOTHING RETURNING webhook_number",
-            values![&webhook.name, &detail, webhook.token.as_deref()],
-        )
-        .await?;
-    let number = inserted
-        .ok_or(MetadataError::Exists("webhook"))?
-        .number(0)?;
-    register(tx, &webhook_consumer(&webhook.name, number)).await?;
-    Ok(number)
-}
-
-/// Replaces the address of the webhook with this number. Its cursor and dead letters stay. A `token`
-/// of `None` keeps the token, and an empty one removes it.
-///
-/// # Errors
-/// `NotFound`.
-#[command]
-pub async fn update_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<()> {
-    let detail = crate::engine::apply::json(&webhook.detail)?;
-    let changed = tx
-        .execute(
-            "UPDATE webhooks SET detail = $2, token = NULLIF(COALESCE($3, token), '') \
-             WHERE webhook_number = $1",
-            values![webhook.number, &detail, webhook.token.as_deref()],
-        )
-        .await?;
-    match changed {
-        0 => Err(MetadataError::NotFound("webhook")),
-        _ => Ok(()),
-    }
-}
 
 /// Registers a consumer that reads the changes committed from now on. On PostgreSQL it starts at
 /// the oldest running transaction, whose rows are not visible yet.

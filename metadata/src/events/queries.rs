@@ -1,38 +1,13 @@
-//! Queries for webhooks, notification rules and the cursors of change log consumers.
+//! Queries for notification rules and the cursors of change log consumers.
 
 use holdfast_metadata_macros::query;
 
 use crate::error::{MetadataError, Result};
 use crate::events::change_log::read_consumer;
-use crate::events::{
-    Backlog, ChangeConsumer, NotificationRule, Notifications, TestMessage, Webhook,
-};
+use crate::events::{Backlog, ChangeConsumer, NotificationRule, Notifications, TestMessage};
 use crate::handle::MAX_ROWS;
 use crate::model::{BucketId, ChangeCursor};
 use crate::sql::{Row, Tx, values};
-
-/// All webhooks, by name.
-///
-/// Operators create them manually, so there are few.
-#[query]
-pub async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
-    let rows = tx
-        .fetch(
-            "SELECT name, webhook_number, detail, token FROM webhooks ORDER BY name",
-            values![],
-        )
-        .await?;
-    rows.iter()
-        .map(|row| {
-            Ok(Webhook {
-                name: row.text(0)?,
-                number: row.number(1)?,
-                detail: row.json(2)?,
-                token: row.optional_text(3)?,
-            })
-        })
-        .collect()
-}
 
 /// Returns a bucket's notification rules.
 #[query]

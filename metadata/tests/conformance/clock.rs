@@ -99,8 +99,9 @@ async fn fill(world: &World) -> Perishable {
             allow_loopback: false,
             allow_link_local: false,
             created_ms: 0,
+            options: Default::default(),
         },
-        token: None,
+        secrets: None,
     };
     metadata.create_webhook(webhook).await.unwrap();
     world.put("plain", "told of", 10, "e").await;

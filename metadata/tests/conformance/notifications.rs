@@ -11,7 +11,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CompleteUpload, CreateBucket};
 use holdfast_metadata::events::{
     ChangeConsumer, DeadLetter, DeadLetterRetry, LetterSelection, LogBounds, NotificationRule,
-    RetryOutcome, Webhook, WebhookDetail, webhook_consumer,
+    RetryOutcome, Webhook, WebhookDetail, WebhookSecrets, webhook_consumer,
 };
 use holdfast_metadata::grants::{Grant, GrantKind};
 use holdfast_metadata::identity::{AccessRefusal, IamChange, NewBucketAccess};
@@ -50,8 +50,12 @@ pub(crate) fn webhook(name: &str) -> Webhook {
             allow_loopback: true,
             allow_link_local: false,
             created_ms: START_MS,
+            options: Default::default(),
         },
-        token: Some("secret-token".to_owned()),
+        secrets: Some(WebhookSecrets {
+            token: Some("secret-token".to_owned()),
+            client_key: None,
+        }),
     }
 }
 
@@ -68,6 +72,7 @@ pub(crate) fn rules(id: &str, webhooks: &[&str]) -> Vec<NotificationRule> {
         is_capitalized: false,
         author: None,
         owner_id: None,
+        has_author_rights: false,
     };
     webhooks.iter().map(rule).collect()
 }
@@ -209,7 +214,7 @@ async fn a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it(world: W
     let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
     assert_eq!(names, ["alpha", "zeta"]);
     assert_eq!(all[0].detail, webhook("alpha").detail);
-    assert_eq!(all[0].token.as_deref(), Some("secret-token"));
+    assert_eq!(all[0].secrets, webhook("alpha").secrets);
     assert!(!format!("{all:?}").contains("secret-token"));
 
     let missing = metadata
@@ -480,6 +485,12 @@ async fn a_log_that_is_too_long_or_too_old_is_cut_and_counted(world: World) {
         .advance_consumer(&punctual, all[7].cursor)
         .await
         .unwrap();
+
+    let backlogs = metadata.webhook_backlogs().await.unwrap();
+    let backlogs = backlogs
+        .iter()
+        .map(|it| (&*it.webhook, it.changes, it.oldest_ms));
+    assert_eq!(Vec::from_iter(backlogs), [("late", 8, START_MS)]);
 
     // Four rows may stay besides the newest.
     let bounds = LogBounds { rows: 4, ..BOUNDS };

@@ -10,11 +10,13 @@ use holdfast_sealing::{Keyring, MasterKey};
 use uuid::Uuid;
 
 use super::iam::change;
+use super::notifications::webhook;
 use super::world::World;
 
 super::on_both! {
     plain_secrets_are_encrypted_and_follow_the_master_key,
     the_root_key_needs_no_master_key,
+    the_secrets_of_webhooks_are_encrypted_after_the_upgrade,
     a_stopped_process_without_the_master_key_keeps_secrets_plain,
 }
 
@@ -103,6 +105,45 @@ async fn plain_secrets_are_encrypted_and_follow_the_master_key(world: World) {
         refused,
         Err(MetadataError::Secret(SecretFault::NoMasterKey(_)))
     );
+}
+
+async fn the_secrets_of_webhooks_are_encrypted_after_the_upgrade(world: World) {
+    let (metadata, keyring) = (&world.metadata, Keyring::shared([]));
+    metadata.use_keyring(keyring.clone());
+    let first = async || metadata.webhooks().await.unwrap().remove(0);
+    let old = rotate(metadata, &keyring).await;
+    let mut broker = webhook("zeta");
+    broker.detail.url = "nats://broker.example/events".to_owned();
+
+    // Release 0.23.0 may still run. It reads only tokens in the clear, and knows no brokers.
+    metadata.create_webhook(webhook("hook")).await.unwrap();
+    assert_eq!(metadata.reseal_secrets().await.unwrap(), 0);
+    let refused = metadata.create_webhook(broker.clone()).await;
+    assert_matches!(refused, Err(MetadataError::Conflict(_)));
+
+    assert!(metadata.finish_upgrade().await.unwrap());
+    metadata.create_webhook(broker).await.unwrap();
+    assert_eq!(metadata.reseal_secrets().await.unwrap(), 1);
+    let new = rotate(metadata, &keyring).await;
+    assert!(!metadata.retire_master_key(&old).await.unwrap());
+    assert_eq!(metadata.reseal_secrets().await.unwrap(), 2);
+    assert!(metadata.retire_master_key(&old).await.unwrap());
+    assert!(keyring.remove(&old.parse().unwrap()));
+
+    let mut moved = first().await;
+    (moved.detail.url, moved.secrets) = ("https://other.example/".to_owned(), None);
+    metadata.update_webhook(moved.clone()).await.unwrap();
+    assert_eq!(first().await.secrets, webhook("hook").secrets);
+
+    // Without its master key a secret can't be read, and a new one replaces it.
+    rotate(metadata, &keyring).await;
+    assert!(keyring.remove(&new.parse().unwrap()));
+    assert_eq!(first().await.secrets, None);
+    for secrets in [webhook("hook").secrets, Some(Default::default())] {
+        moved.secrets = secrets;
+        metadata.update_webhook(moved.clone()).await.unwrap();
+        assert_eq!(first().await, moved);
+    }
 }
 
 async fn the_root_key_needs_no_master_key(world: World) {

@@ -66,8 +66,9 @@ async fn consumer(metadata: &Metadata, name: &str) -> String {
             allow_loopback: true,
             allow_link_local: false,
             created_ms: START_MS,
+            options: Default::default(),
         },
-        token: None,
+        secrets: None,
     };
     webhook_consumer(name, metadata.create_webhook(webhook).await.unwrap())
 }

@@ -78,7 +78,15 @@ impl Handler {
         let stored = stored.map_err(|e| Target::bucket(name).error(e))?;
         for rule in rules {
             let author = access::author_of(&self.request, &self.metadata).await?;
-            rule.author = access::authorize_events(&self.request, author, &bucket, rule, &stored)?;
+            let is_own_key = self.request.identity().is_some_and(|it| {
+                let is_owner = it.account.id == bucket.access.owner.id;
+                it.key_limit.is_none() && (is_owner || self.request.is_internal)
+            });
+            rule.author =
+                access::authorize_events(&self.request, author.clone(), &bucket, rule, &stored)?;
+            let is_unchanged = |it: &StoredRule| it.repeats(rule) && it.author == rule.author;
+            rule.has_author_rights = (is_own_key && rule.author == Some(author))
+                || (stored.iter()).any(|it| it.has_author_rights && is_unchanged(it));
             rule.owner_id = Some(bucket.access.owner.canonical_id.clone());
         }
         Ok(())
@@ -106,6 +114,7 @@ impl Handler {
             is_capitalized: rule.is_capitalized,
             author: None,
             owner_id: None,
+            has_author_rights: false,
         })
     }
 }

@@ -345,7 +345,9 @@ pub async fn audit_limits(
         )
         .await?;
     // The log is trimmed in steps, so it may briefly exceed its limit.
-    let max_rows = log.rows.saturating_add(log.rows / 10);
+    let for_webhooks = crate::events::backlogs::recorded_limit(tx).await?;
+    let max_rows = log.rows.max(for_webhooks.unwrap_or(0));
+    let max_rows = max_rows.saturating_add(max_rows / 10);
     if span > max_rows {
         found.push(LimitAudit {
             what: "the change log".to_owned(),

@@ -64,12 +64,34 @@ impl TargetArn {
     /// Maximum length of an ARN.
     const MAX_LEN: usize = 2048;
 
+    /// Returns the name of the webhook that stands for MinIO's target with this id and type. MinIO's
+    /// ids are unique only within a type.
+    pub fn minio_webhook(id: &str, target_type: &str) -> String {
+        match target_type {
+            "webhook" => id.to_owned(),
+            _ => format!("{id}.{target_type}"),
+        }
+    }
+
     /// Parses `arn:holdfast:SERVICE:REGION:NAME:webhook`, also with `minio` in place of `holdfast`.
+    /// MinIO's form may also end in `kafka` or `nats`.
     /// For tools that allow only AWS's forms, it also accepts `arn:aws:sqs:REGION:ACCOUNT:NAME`,
     /// `arn:aws:sns:REGION:ACCOUNT:NAME` and `arn:aws:lambda:REGION:ACCOUNT:function:NAME`.
     pub fn parse(text: &str, kind: TargetKind) -> Option<Self> {
         let fields: Vec<&str> = text.split(':').collect();
+        let of_broker;
         let (service, region, webhook) = match fields.as_slice() {
+            [
+                "arn",
+                "minio",
+                service,
+                region,
+                id,
+                broker @ ("kafka" | "nats"),
+            ] => {
+                of_broker = Self::minio_webhook(id, broker);
+                (*service, *region, of_broker.as_str())
+            }
             [
                 "arn",
                 "holdfast" | "minio",
@@ -268,8 +290,9 @@ pub fn is_never_sent(name: &str) -> bool {
     !sent.iter().any(|group| name.starts_with(group))
 }
 
-/// AWS's event names. Those of unsupported features are accepted but never sent.
-pub const EVENTS: [&str; 23] = [
+/// AWS's event names, and MinIO's for reads, which `mc event add` requests by default. Those of
+/// unsupported features are accepted but never sent.
+pub const EVENTS: [&str; 25] = [
     "s3:ObjectCreated:Put",
     "s3:ObjectCreated:Post",
     "s3:ObjectCreated:Copy",
@@ -293,6 +316,8 @@ pub const EVENTS: [&str; 23] = [
     "s3:Replication:OperationReplicatedAfterThreshold",
     "s3:ObjectAnnotation:Put",
     "s3:ObjectAnnotation:Delete",
+    "s3:ObjectAccessed:Get",
+    "s3:ObjectAccessed:Head",
 ];
 
 /// PutBucketNotificationConfiguration.
@@ -335,6 +360,7 @@ mod tests {
                 Some(("eu-1", "hook")),
             ),
             ("arn:minio:sqs::1:webhook", Queue, Some(("", "1"))),
+            ("arn:minio:sqs::_:nats", Queue, Some(("", "_.nats"))),
             ("arn:holdfast:sns::hook:webhook", Topic, Some(("", "hook"))),
             (
                 "arn:holdfast:lambda::hook:webhook",
@@ -395,7 +421,7 @@ mod tests {
             ("ObjectCreated:Put", 0),
             ("s3:objectcreated:*", 0),
             ("s3:TestEvent", 0),
-            ("s3:ObjectAccessed:*", 0),
+            ("s3:ObjectAccessed:*", 2),
             ("", 0),
         ] {
             assert_eq!(covered_events(name).count(), count, "{name}");
