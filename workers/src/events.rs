@@ -1,17 +1,17 @@
-//! Delivers bucket events from the change log to webhooks.
+//! Delivers bucket events from the change log to webhooks, which may be HTTP endpoints or brokers.
 //!
 //! Each webhook has its own reader with a durable cursor in the log. So a slow or dead target
 //! delays no other webhook, and no request waits for a delivery.
 //!
-//! Every change that was committed under a matching rule is posted until it is acknowledged with a
-//! 2xx. Delivery is at least once, across crashes and restarts. A key's next event is posted only
+//! Every change that was committed under a matching rule is posted until it is acknowledged.
+//! Delivery is at least once, across crashes and restarts. A key's next event is posted only
 //! after the previous one was acknowledged, or was durably stored as a *dead letter* (an event that
 //! the target keeps refusing).
 //!
-//! - [`event`] converts a row of the log to an event record.
+//! - [`event`] converts a row of the log to an event record, and [`minio`] to MinIO's.
 //! - [`window`] tracks which events may be posted now, and how far delivery is complete.
 //! - [`delivery`] is one webhook's loop, with its retries.
-//! - [`target`] posts an event and classifies the response.
+//! - [`target`] posts an event and classifies the response. [`broker`] does so for Kafka and NATS.
 //! - [`status`] is the status that an operator sees.
 //!
 //! One process at a time delivers, under a lease. The database rejects the writes of a former
@@ -19,9 +19,12 @@
 //! lease is valid by this process's own clock. A post that was running when the process froze may
 //! arrive twice, as after a crash. The cursor is in the database, so a former holder can't move it.
 
+mod address;
+mod broker;
 mod delivery;
 mod event;
 mod log;
+mod minio;
 mod status;
 mod target;
 mod window;
@@ -43,11 +46,10 @@ use tokio::task::JoinError;
 use self::delivery::{Delivery, DeliveryContext};
 use self::log::MetadataLog;
 use self::status::StatusBoard;
-use self::target::HttpTarget;
 use crate::worker::{Progress, WorkError, Worker};
 
 pub use self::status::{WebhookBoard, WebhookStatus};
-pub use self::target::{Refusal, WebhookError};
+pub use self::target::{Refusal, WebhookError, check_webhook};
 
 /// The fields that are the same in every event.
 #[derive(Debug, Clone)]
@@ -107,11 +109,11 @@ impl Notifier {
     async fn start(&mut self, webhook: Webhook) -> Result<(), WorkError> {
         let (name, number) = (webhook.name.clone(), webhook.number);
         let status_cell = self.board.cell_for(&webhook);
-        let target = match HttpTarget::new(&webhook, Arc::clone(&self.net)).await {
+        let target = match target::open(&webhook, Arc::clone(&self.net)).await {
             Ok(target) => target,
             Err(reason) => {
-                // The next round tries again, because this machine's trusted certificates may be
-                // fixed by then.
+                // The next round tries again, because this machine's trusted certificates or
+                // master keys may be fixed by then.
                 status_cell.failed(&reason.to_string(), self.clock.now_ms());
                 return Ok(());
             }
@@ -123,13 +125,15 @@ impl Notifier {
         };
         let delivery = Delivery::new(
             Arc::new(log),
-            Arc::new(target),
+            target,
             DeliveryContext {
                 common_fields: Arc::clone(&self.common_fields),
                 status_cell,
                 clock: Arc::clone(&self.clock),
                 paused: self.paused.subscribe(),
                 refusal_timeout: self.refusal_timeout,
+                format: webhook.detail.options.format,
+                is_broker: webhook.detail.is_broker(),
             },
             begin,
         );

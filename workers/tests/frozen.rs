@@ -145,8 +145,9 @@ async fn furnish(url: &str, port: u16) -> Metadata {
             allow_loopback: true,
             allow_link_local: false,
             created_ms: 0,
+            options: Default::default(),
         },
-        token: None,
+        secrets: None,
     };
     metadata.create_webhook(webhook).await.unwrap();
     let rule = NotificationRule {
@@ -161,6 +162,7 @@ async fn furnish(url: &str, port: u16) -> Metadata {
         is_capitalized: false,
         author: None,
         owner_id: None,
+        has_author_rights: false,
     };
     let absent = metadata.set_notifications(BUCKET, vec![rule], None).await;
     assert!(absent.unwrap().is_empty());

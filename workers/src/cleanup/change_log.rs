@@ -4,6 +4,9 @@
 //! its webhook is down. Its unread rows are kept for days. Then they are deleted anyway and the
 //! loss is reported, so that the log does not fill the database's disk.
 //!
+//! Other readers recover from such a gap, and a webhook can't. So while a webhook is far behind,
+//! the log may grow beyond its usual number of rows.
+//!
 //! The *change log* is a table with a row for each write and delete of an object. Its readers, such
 //! as webhooks, each keep a cursor in it.
 
@@ -12,39 +15,70 @@ use std::time::Duration;
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
-use holdfast_metadata::events::LogBounds;
+use holdfast_metadata::events::{BACKLOG_LIMIT_SETTING, CHANGE_LOG_BOUNDS, LogBounds};
+use tokio::time::Instant;
 
 use crate::worker::{Progress, WorkError, Worker};
-
-/// How much of the log is kept for a stalled reader: a week, which always includes a working day,
-/// and ten million changes, which take a few gigabytes.
-pub const CHANGE_LOG_BOUNDS: LogBounds = LogBounds {
-    age_ms: 7 * 24 * 3600 * 1000,
-    rows: 10_000_000,
-};
 
 /// The worker that trims the change log.
 pub struct LogTrimmer {
     metadata: Metadata,
+    /// The operator's limit on a webhook's backlog.
+    configured_rows: Option<u64>,
     bounds: LogBounds,
+    review_at: Instant,
     trimmed_rows: u64,
     dropped_rows: u64,
 }
 
 impl LogTrimmer {
-    /// Creates the worker with the limits in [`CHANGE_LOG_BOUNDS`].
-    pub const fn new(metadata: Metadata) -> Self {
-        Self::with_bounds(metadata, CHANGE_LOG_BOUNDS)
-    }
-
-    const fn with_bounds(metadata: Metadata, bounds: LogBounds) -> Self {
+    /// Creates the worker. `configured_rows` is the setting `worker.event_backlog_changes`.
+    pub fn new(metadata: Metadata, configured_rows: Option<u64>) -> Self {
         Self {
             metadata,
-            bounds,
+            configured_rows,
+            bounds: CHANGE_LOG_BOUNDS,
+            review_at: Instant::now(),
             trimmed_rows: 0,
             dropped_rows: 0,
         }
     }
+
+    /// Sets the limit on rows from the webhooks' backlogs, and records their limit for the status.
+    async fn review_bounds(&mut self) -> Result<(), WorkError> {
+        let backlogs = self.metadata.webhook_backlogs().await?;
+        let Some(longest) = backlogs.iter().max_by_key(|it| it.changes) else {
+            self.bounds.rows = CHANGE_LOG_BOUNDS.rows;
+            return Ok(());
+        };
+        let limit = match self.configured_rows {
+            Some(rows) => rows,
+            None => default_limit(longest.changes, self.metadata.free_database_bytes().await),
+        };
+        self.bounds.rows = match longest.changes > CHANGE_LOG_BOUNDS.rows / 2 {
+            true => limit,
+            false => limit.min(CHANGE_LOG_BOUNDS.rows),
+        };
+        // Free space changes all the time, and each record is a commit.
+        if limit.abs_diff(longest.limit) > limit / 32 {
+            let text = limit.to_string();
+            // A full disk must not stop the trimming. The next review tries again.
+            let _recorded = self
+                .metadata
+                .put_setting(BACKLOG_LIMIT_SETTING, &text)
+                .await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns how many rows a backlog may have. If the free space is known, the backlog may grow until
+/// it is as large as the space that it leaves.
+fn default_limit(backlog_rows: u64, free_bytes: Option<u64>) -> u64 {
+    let limit = free_bytes.map_or(ROWS_WITH_UNKNOWN_SPACE, |it| {
+        backlog_rows.midpoint(it / ROW_BYTES)
+    });
+    limit.max(CHANGE_LOG_BOUNDS.rows)
 }
 
 #[boxed]
@@ -58,6 +92,10 @@ impl Worker for LogTrimmer {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
+        if Instant::now() >= self.review_at {
+            self.review_bounds().await?;
+            self.review_at = Instant::now() + PAUSE;
+        }
         let trimmed = self
             .metadata
             .trim_changes(self.bounds, ROWS_PER_STEP)
@@ -96,6 +134,10 @@ impl Worker for LogTrimmer {
 
 /// Rows per step. They occupy the metadata's writer for a few milliseconds.
 const ROWS_PER_STEP: usize = 500;
+/// An estimate of the space that a row takes with its indexes.
+const ROW_BYTES: u64 = 400;
+/// More than a day at 1,000 changes a second.
+const ROWS_WITH_UNKNOWN_SPACE: u64 = 100_000_000;
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -104,14 +146,23 @@ mod tests {
     use super::*;
     use crate::testing::{HOUR_MS, World};
 
+    #[test]
+    fn a_backlog_grows_until_it_is_as_large_as_the_free_space() {
+        let (million, room) = (1_000_000, |rows: u64| Some(rows * ROW_BYTES));
+        assert_eq!(default_limit(0, room(800 * million)), 400 * million);
+        assert_eq!(
+            default_limit(300 * million, room(500 * million)),
+            400 * million
+        );
+        assert_eq!(default_limit(million, room(0)), 10 * million);
+        assert_eq!(default_limit(million, None), 100 * million);
+    }
+
     #[tokio::test]
     async fn unread_rows_are_kept_for_a_reader_until_the_age_limit() {
         let world = World::new().await;
-        let bounds = LogBounds {
-            age_ms: HOUR_MS,
-            rows: 1000,
-        };
-        let mut trimmer = LogTrimmer::with_bounds(world.metadata.clone(), bounds);
+        let mut trimmer = LogTrimmer::new(world.metadata.clone(), None);
+        trimmer.bounds.age_ms = HOUR_MS;
         world.put("a").await;
         assert_eq!(trimmer.work().await.unwrap(), Progress::Busy);
         assert_eq!(trimmer.work().await.unwrap(), Progress::Idle);
@@ -126,8 +177,9 @@ mod tests {
                 allow_loopback: false,
                 allow_link_local: false,
                 created_ms: 0,
+                options: Default::default(),
             },
-            token: None,
+            secrets: None,
         };
         world.metadata.create_webhook(webhook).await.unwrap();
         world.put("b").await;

@@ -10,7 +10,8 @@
 //!   letter*: it is stored for an operator, and delivery continues without it.
 //! - A failure of the target pauses all keys. The target is then probed with one event at a time
 //!   until it accepts one. An event that failed in this way becomes a dead letter only if the
-//!   target has since accepted other events, which shows that the event is the cause.
+//!   target has since accepted other events, which shows that the event is the cause. At a broker
+//!   it never does, because there one partition can fail while others work.
 //!
 //! Dead letters that an operator retries are posted alongside the events: see [`letters`].
 
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::events::{
-    DeadLetter, DeadLetterRetry, Notifications, TestMessage, webhook_consumer,
+    DeadLetter, DeadLetterRetry, EventFormat, Notifications, TestMessage, webhook_consumer,
 };
 use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
 use holdfast_types::Clock;
@@ -31,18 +32,18 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::letters::DeadLetterState;
-use super::CommonEventFields;
-use super::event::{body, name, rule_for, test_body};
+use super::event::{RecordFields, name, rule_for, test_message};
 use super::log::{Log, SavedState};
 use super::status::StatusCell;
 use super::target::{PostOutcome, Refusal, Target};
 use super::window::{Event, Slot, Window};
+use super::{CommonEventFields, minio};
 use crate::worker::RETRY;
 
 /// The state of one webhook's delivery loop.
-pub(super) struct Delivery<L, T> {
+pub(super) struct Delivery<L> {
     log: Arc<L>,
-    target: Arc<T>,
+    target: Arc<dyn Target>,
     common_fields: Arc<CommonEventFields>,
     status_cell: Arc<StatusCell>,
     clock: Arc<dyn Clock>,
@@ -69,6 +70,8 @@ pub(super) struct Delivery<L, T> {
     /// Nothing is posted while this is true.
     paused: watch::Receiver<bool>,
     refusal_timeout: Duration,
+    format: EventFormat,
+    is_broker: bool,
 }
 
 /// The context that a delivery gets from its worker.
@@ -80,6 +83,8 @@ pub(super) struct DeliveryContext {
     pub(super) paused: watch::Receiver<bool>,
     /// How long an event may be refused before it becomes a dead letter.
     pub(super) refusal_timeout: Duration,
+    pub(super) format: EventFormat,
+    pub(super) is_broker: bool,
 }
 
 /// The subject of a POST.
@@ -99,6 +104,8 @@ struct TestMessageState {
 /// A circuit breaker that pauses posting while the target fails.
 #[derive(Debug, Clone, Copy)]
 struct Breaker {
+    /// The limit on posts in flight while the target works.
+    max_in_flight: usize,
     failures: u32,
     /// Nothing is posted before this time.
     open_until: Instant,
@@ -122,17 +129,17 @@ impl Breaker {
     /// Returns the number of posts that may be in flight now.
     fn limit(&self, now: Instant) -> usize {
         match self.failures {
-            0 => MAX_IN_FLIGHT,
+            0 => self.max_in_flight,
             _ if now < self.open_until => 0,
             _ => 1,
         }
     }
 }
 
-impl<L: Log, T: Target> Delivery<L, T> {
+impl<L: Log> Delivery<L> {
     pub(super) fn new(
         log: Arc<L>,
-        target: Arc<T>,
+        target: Arc<dyn Target>,
         context: DeliveryContext,
         begin: SavedState,
     ) -> Self {
@@ -143,6 +150,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
             clock,
             paused,
             refusal_timeout,
+            format,
+            is_broker,
         } = context;
         status_cell.count_letters(begin.letters);
         Self {
@@ -169,6 +178,10 @@ impl<L: Log, T: Target> Delivery<L, T> {
             },
             letters: DeadLetterState::new(begin.letters, now),
             breaker: Breaker {
+                max_in_flight: match is_broker {
+                    true => MAX_IN_FLIGHT_AT_BROKER,
+                    false => MAX_IN_FLIGHT,
+                },
                 failures: 0,
                 open_until: now,
                 opened_at: now,
@@ -176,6 +189,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
             last_accepted_at: None,
             paused,
             refusal_timeout,
+            format,
+            is_broker,
         }
     }
 
@@ -301,14 +316,18 @@ impl<L: Log, T: Target> Delivery<L, T> {
         let changes = self.log.changes(self.window.read_to(), PAGE).await?;
         self.has_more_rows = changes.len() == PAGE;
         for change in &changes {
-            self.add_to_window(change).await?;
+            self.add_to_window(change, &changes).await?;
         }
         self.read_at = Instant::now() + READ_EVERY;
         Ok(())
     }
 
-    async fn add_to_window(&mut self, change: &Change) -> Result<(), MetadataError> {
-        let event = self.event_of(change).await?;
+    async fn add_to_window(
+        &mut self,
+        change: &Change,
+        page: &[Change],
+    ) -> Result<(), MetadataError> {
+        let event = self.event_of(change, page).await?;
         match event {
             None => self.window.pass(change.cursor),
             Some(event) => {
@@ -321,7 +340,11 @@ impl<L: Log, T: Target> Delivery<L, T> {
 
     /// Returns the event for a change, if a rule matches. If an access policy denies the event to
     /// the rule's author, the event becomes a dead letter instead.
-    async fn event_of(&mut self, change: &Change) -> Result<Option<Event>, MetadataError> {
+    async fn event_of(
+        &mut self,
+        change: &Change,
+        page: &[Change],
+    ) -> Result<Option<Event>, MetadataError> {
         if change.notification == 0 {
             return Ok(None);
         }
@@ -337,17 +360,29 @@ impl<L: Log, T: Target> Delivery<L, T> {
             }
         };
         let found = rules.as_deref().and_then(|notifications| {
-            let rule = rule_for(notifications, self.log.number(), change)?;
+            let rule = rule_for(notifications, self.log.number(), change, self.format)?;
             Some((&notifications.bucket_name, rule, name(change.event)?))
         });
         let Some((bucket_name, rule, name)) = found else {
             return Ok(None);
         };
+        let has_attributes = self.format == EventFormat::Minio
+            && rule.has_author_rights
+            && minio::has_content(change);
+        let attributes = match &rule.author {
+            Some(author) if has_attributes => {
+                self.log
+                    .attributes(author, bucket_name, change, page)
+                    .await?
+            }
+            _ => None,
+        };
+        let fields = RecordFields::new(&self.common_fields, change, bucket_name, rule);
         let event = Event {
             cursor: change.cursor,
             name,
             bucket_name: bucket_name.clone(),
-            body: body(&self.common_fields, change, bucket_name, rule),
+            message: fields.message(self.format, attributes.as_ref()),
             at_ms: change.at_ms,
         };
         if let Some(author) = &rule.author
@@ -373,7 +408,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             self.in_flight += 1;
             let target = Arc::clone(&self.target);
             self.posts.spawn(async move {
-                let outcome = target.post(event.body.clone()).await;
+                let outcome = target.post(&event.message).await;
                 (Post::Event(slot, event), now, outcome)
             });
         }
@@ -422,7 +457,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         // Schedule a retry first, in case the event does not become a dead letter.
         self.window
             .schedule_retry(slot, now + RETRY.pause(refusals.tries));
-        if has_timed_out && (is_poison || accepts_others) {
+        if has_timed_out && (is_poison || (accepts_others && !self.is_broker)) {
             self.store_dead_letter(slot, event, &refusal).await?;
         }
         Ok(())
@@ -464,7 +499,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             bucket_name: event.bucket_name.clone(),
             key: key.to_vec(),
             event: event.name.to_owned(),
-            body: event.body.clone(),
+            body: event.message.body.clone(),
             reason,
             at_ms: self.clock.now_ms(),
             asked_ms: None,
@@ -514,10 +549,15 @@ impl<L: Log, T: Target> Delivery<L, T> {
         let Some(message) = self.log.message().await? else {
             return Ok(());
         };
+        if self.format == EventFormat::Minio {
+            // MinIO announces no rules, so its receivers don't expect this message.
+            self.message.next_check_at = now;
+            return self.log.drop_message(message.number).await;
+        }
         self.message.in_flight = true;
         let target = Arc::clone(&self.target);
         self.posts.spawn(async move {
-            let outcome = target.post(test_body(&message)).await;
+            let outcome = target.post(&test_message(&message, EventFormat::Aws)).await;
             (Post::Message(message), now, outcome)
         });
         Ok(())
@@ -600,6 +640,8 @@ const WINDOW: usize = 1000;
 const PAGE: usize = 250;
 /// Maximum number of keys with an event in flight.
 const MAX_IN_FLIGHT: usize = 32;
+/// The same for a broker, whose posts share connections and batches.
+const MAX_IN_FLIGHT_AT_BROKER: usize = 512;
 /// The longest `Retry-After` that is honoured. A longer one is shortened to this.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// Maximum number of cached rule sets.

@@ -3,14 +3,20 @@
 //! As at AWS, only events of writes and deletes have a `sequencer`. It consists of the bucket's id
 //! and the change's sequence number for its key, in fixed-width hexadecimal. So a key's later event
 //! has the greater string, even if the bucket was deleted and recreated in between.
+//!
+//! AWS's parsers require `x-amz-id-2`, which the log does not hold. That field has the event's id.
 
-use holdfast_metadata::events::{NotificationRule, Notifications, TestMessage, decode_filter};
-use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind};
+use holdfast_metadata::events::{
+    DeadLetter, EventFormat, NotificationRule, Notifications, TestMessage, decode_filter,
+};
+use holdfast_metadata::model::{Attributes, Change, ChangeEvent, ChangeKind};
 use holdfast_model::timestamp::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
-use super::CommonEventFields;
+use super::target::Message;
+use super::{CommonEventFields, minio};
 
 /// Returns the S3 name of an event, or `None` if S3 has no such event.
 pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
@@ -31,17 +37,19 @@ pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
 }
 
 /// Returns the rule that sends a change to this webhook. The S3 API refuses overlapping rules, so
-/// at most one matches.
+/// at most one matches AWS's name of the event. In MinIO's format, MinIO's name matches too.
 pub(super) fn rule_for<'n>(
     notifications: &'n Notifications,
     webhook: u64,
     change: &Change,
+    format: EventFormat,
 ) -> Option<&'n NotificationRule> {
-    let name = name(change.event)?;
-    notifications
-        .rules
-        .iter()
-        .find(|rule| rule.webhook_number == webhook && rule_matches(rule, name, &change.key))
+    let minio_name = minio::name(change.event).filter(|_| format == EventFormat::Minio);
+    let names = [name(change.event), minio_name];
+    notifications.rules.iter().find(|rule| {
+        let mut names = names.iter().flatten();
+        rule.webhook_number == webhook && names.any(|it| rule_matches(rule, it, &change.key))
+    })
 }
 
 /// Returns whether a rule matches. A filter matches in its URL-decoded form, as at AWS, and also
@@ -62,35 +70,100 @@ fn covers(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// Builds the JSON body that is posted for a change.
-pub(super) fn body(
-    common_fields: &CommonEventFields,
-    change: &Change,
-    bucket: &str,
-    rule: &NotificationRule,
-) -> String {
+/// The values of a record that both formats have.
+pub(super) struct RecordFields<'a> {
+    pub(super) change: &'a Change,
+    pub(super) bucket: &'a str,
+    pub(super) region: &'a str,
+    pub(super) owner_id: &'a str,
+    pub(super) id: String,
+    rule_id: &'a str,
+}
+
+impl<'a> RecordFields<'a> {
+    pub(super) fn new(
+        common_fields: &'a CommonEventFields,
+        change: &'a Change,
+        bucket: &'a str,
+        rule: &'a NotificationRule,
+    ) -> Self {
+        Self {
+            change,
+            bucket,
+            region: common_fields.region.as_str(),
+            owner_id: rule.owner_id.as_ref().unwrap_or(&common_fields.owner_id),
+            id: event_id(change),
+            rule_id: &rule.id,
+        }
+    }
+
+    /// Builds the message. Only MinIO's format has a place for the version's `attributes`.
+    pub(super) fn message(self, format: EventFormat, attributes: Option<&Attributes>) -> Message {
+        Message {
+            body: match format {
+                EventFormat::Aws => body(&self),
+                EventFormat::Minio => minio::body(&self, attributes),
+            },
+            key: message_key(self.bucket, &self.change.key),
+            id: self.id,
+        }
+    }
+}
+
+/// Derives an event's id. A restore can reuse a key's sequence numbers, so the time and the request
+/// count too. The position in the log does not, because a move of the database renumbers it.
+fn event_id(change: &Change) -> String {
+    let (name, request) = (name(change.event), change.request_id.as_deref());
+    let (name, request) = (name.unwrap_or_default(), request.unwrap_or_default());
+    let (sequencer, version) = (sequencer(change), &change.version_id.0);
+    let text = format!("{sequencer} {} {name} {request} {version} ", change.at_ms);
+    id_of(&[text.as_bytes(), &change.key].concat())
+}
+
+fn id_of(bytes: &[u8]) -> String {
+    hex::encode(&Sha256::digest(bytes)[..16])
+}
+
+fn message_key(bucket: &str, key: &[u8]) -> String {
+    format!("{bucket}/{}", String::from_utf8_lossy(key))
+}
+
+/// Rebuilds the message of a dead letter. Those of release 0.23.0 have no id in their body.
+pub(super) fn letter_message(letter: &DeadLetter) -> Message {
+    let body: Value = serde_json::from_str(&letter.body).unwrap_or_default();
+    let id = body["Records"][0]["responseElements"]["x-amz-id-2"].as_str();
+    Message {
+        id: id.map_or_else(|| id_of(letter.body.as_bytes()), str::to_owned),
+        key: message_key(&letter.bucket_name, &letter.key),
+        body: letter.body.clone(),
+    }
+}
+
+/// Builds the JSON body in AWS's format.
+fn body(fields: &RecordFields<'_>) -> String {
+    let (change, bucket) = (fields.change, fields.bucket);
     let name = name(change.event).unwrap_or_default();
     // If no request caused the change, AWS gives its own name as the principal and the source
     // address.
     let principal = change.principal.as_deref().unwrap_or(SERVICE);
     let source_address = change.source_address.as_deref().unwrap_or(SERVICE);
-    let owner_id = rule.owner_id.as_ref().unwrap_or(&common_fields.owner_id);
+    let request_id = change.request_id.as_deref().unwrap_or(&fields.id[..16]);
     let mut body = json!({
         "Records": [{
             "eventVersion": version(change.event),
             "eventSource": "aws:s3",
-            "awsRegion": common_fields.region.as_str(),
+            "awsRegion": fields.region,
             "eventTime": Timestamp::from_ms(change.at_ms).iso8601_exact(),
             "eventName": name.strip_prefix("s3:").unwrap_or(name),
             "userIdentity": { "principalId": principal },
             "requestParameters": { "sourceIPAddress": source_address },
-            "responseElements": response_elements(change),
+            "responseElements": { "x-amz-request-id": request_id, "x-amz-id-2": fields.id },
             "s3": {
                 "s3SchemaVersion": "1.0",
-                "configurationId": rule.id,
+                "configurationId": fields.rule_id,
                 "bucket": {
                     "name": bucket,
-                    "ownerIdentity": { "principalId": owner_id },
+                    "ownerIdentity": { "principalId": fields.owner_id },
                     "arn": format!("arn:aws:s3:::{bucket}"),
                 },
                 "object": object(change),
@@ -119,31 +192,22 @@ const fn version(event: ChangeEvent) -> &'static str {
 /// The version of records about writes and deletes.
 const WRITE_EVENT_VERSION: &str = "2.1";
 
-/// Returns the `responseElements`, with the request id by which the request can be found in logs.
-fn response_elements(change: &Change) -> Value {
-    match &change.request_id {
-        Some(id) => json!({ "x-amz-request-id": id }),
-        None => json!({}),
-    }
+pub(super) fn sequencer(change: &Change) -> String {
+    format!("{:016X}{:016X}", change.bucket.0, change.sequence)
 }
 
 fn object(change: &Change) -> Value {
-    let mut object = json!({ "key": encode_key(&change.key) });
+    let mut object = json!({ "key": encode_key(&change.key, KEY_ESCAPES) });
     if version(change.event) == WRITE_EVENT_VERSION {
-        let sequencer = format!("{:016X}{:016X}", change.bucket.0, change.sequence);
-        object["sequencer"] = sequencer.into();
+        object["sequencer"] = sequencer(change).into();
     }
     match change.kind {
-        ChangeKind::Put => {
+        ChangeKind::Put | ChangeKind::Update => {
             object["size"] = change.size.into();
             object["eTag"] = change.etag.clone().into();
         }
-        ChangeKind::Update => object["eTag"] = change.etag.clone().into(),
         ChangeKind::Marker => object["eTag"] = EMPTY_MD5.into(),
         ChangeKind::Delete => {}
-    }
-    if change.event == ChangeEvent::Transition {
-        object["size"] = change.size.into();
     }
     if !change.version_id.is_null() {
         object["versionId"] = change.version_id.0.clone().into();
@@ -152,8 +216,8 @@ fn object(change: &Change) -> Value {
 }
 
 /// Builds AWS's test event, which is posted when a bucket begins to send events.
-pub(super) fn test_body(message: &TestMessage) -> String {
-    json!({
+pub(super) fn test_message(message: &TestMessage, format: EventFormat) -> Message {
+    let body = json!({
         "Service": "Amazon S3",
         "Event": "s3:TestEvent",
         "Time": Timestamp::from_ms(message.at_ms).iso8601_exact(),
@@ -161,16 +225,23 @@ pub(super) fn test_body(message: &TestMessage) -> String {
         "RequestId": message.request_id,
         "HostId": "holdfast",
     })
-    .to_string()
+    .to_string();
+    Message {
+        id: id_of(body.as_bytes()),
+        key: message.bucket_name.clone(),
+        body: match format {
+            EventFormat::Aws => body,
+            EventFormat::Minio => minio::TEST_BODY.to_owned(),
+        },
+    }
 }
 
-/// Encodes a key like a form value: a space becomes `+`. Slashes stay, as at AWS.
-fn encode_key(key: &[u8]) -> String {
-    percent_encode(key, KEY_ESCAPES)
-        .to_string()
-        .replace("%20", "+")
+/// Encodes a key like a form value: a space becomes `+`.
+pub(super) fn encode_key(key: &[u8], escapes: &'static AsciiSet) -> String {
+    percent_encode(key, escapes).to_string().replace("%20", "+")
 }
 
+/// Slashes stay, as at AWS.
 const KEY_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -190,6 +261,33 @@ mod tests {
     use holdfast_types::Region;
 
     use super::*;
+
+    fn body(
+        common_fields: &CommonEventFields,
+        change: &Change,
+        bucket: &str,
+        rule: &NotificationRule,
+    ) -> String {
+        super::body(&RecordFields::new(common_fields, change, bucket, rule))
+    }
+
+    #[test]
+    fn an_id_survives_renumbering_and_differs_after_a_restore() {
+        let first = change(ChangeEvent::Put, "k");
+        let id = |edit: fn(&mut Change)| {
+            let mut other = first.clone();
+            edit(&mut other);
+            event_id(&other)
+        };
+        assert_eq!(id(|it| it.cursor.number = 9), event_id(&first));
+        let others = [
+            id(|it| it.at_ms += 1),
+            id(|it| it.sequence += 1),
+            id(|it| it.key.push(b'2')),
+            id(|it| it.bucket = BucketId(4)),
+        ];
+        assert!(!others.contains(&event_id(&first)));
+    }
 
     fn change(event: ChangeEvent, key: &str) -> Change {
         Change {
@@ -224,6 +322,7 @@ mod tests {
             is_capitalized: false,
             author: None,
             owner_id: None,
+            has_author_rights: false,
         }
     }
 
@@ -252,7 +351,7 @@ mod tests {
                 "eventName": "ObjectCreated:Put",
                 "userIdentity": {"principalId": "AKIA"},
                 "requestParameters": {"sourceIPAddress": "2001:db8::7"},
-                "responseElements": {"x-amz-request-id": "00C0FFEE00C0FFEE"},
+                "responseElements": {"x-amz-request-id": "00C0FFEE00C0FFEE", "x-amz-id-2": event_id(&put)},
                 "s3": {
                     "s3SchemaVersion": "1.0",
                     "configurationId": "mine",
@@ -299,7 +398,11 @@ mod tests {
             record["requestParameters"],
             json!({"sourceIPAddress": "s3.amazonaws.com"})
         );
-        assert_eq!(record["responseElements"], json!({}));
+        let id = event_id(&expired);
+        assert_eq!(
+            record["responseElements"],
+            json!({"x-amz-request-id": &id[..16], "x-amz-id-2": id})
+        );
     }
 
     #[test]
@@ -332,8 +435,8 @@ mod tests {
             (ChangeEvent::Marker, &["eTag", "key", "sequencer"]),
             (ChangeEvent::ExpireDelete, &["key"]),
             (ChangeEvent::ExpireMarker, &["eTag", "key"]),
-            (ChangeEvent::PutTags, &["eTag", "key"]),
-            (ChangeEvent::DeleteTags, &["eTag", "key"]),
+            (ChangeEvent::PutTags, &["eTag", "key", "size"]),
+            (ChangeEvent::DeleteTags, &["eTag", "key", "size"]),
             (ChangeEvent::Put, &["eTag", "key", "sequencer", "size"]),
         ] {
             let shown = object(&change(event, "k"));
@@ -383,9 +486,12 @@ mod tests {
             rules: vec![rule(&["s3:ObjectCreated:*"], None, None)],
         };
         let put = change(ChangeEvent::Put, "k");
-        assert!(rule_for(&notifications, 7, &put).is_some());
-        assert!(rule_for(&notifications, 8, &put).is_none());
+        assert!(rule_for(&notifications, 7, &put, EventFormat::Aws).is_some());
+        assert!(rule_for(&notifications, 8, &put, EventFormat::Aws).is_none());
         let hold = change(ChangeEvent::PutLegalHold, "k");
-        assert!(rule_for(&notifications, 7, &hold).is_none());
+        assert!(rule_for(&notifications, 7, &hold, EventFormat::Aws).is_none());
+        let tags = change(ChangeEvent::PutTags, "k");
+        assert!(rule_for(&notifications, 7, &tags, EventFormat::Aws).is_none());
+        assert!(rule_for(&notifications, 7, &tags, EventFormat::Minio).is_some());
     }
 }

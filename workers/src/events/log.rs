@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use holdfast_macros::boxed;
 use holdfast_metadata::events::{
-    Backlog, ChangeConsumer, DeadLetter, DeadLetterRetry, LetterCount, Notifications, RetryOutcome,
-    TestMessage, Webhook,
+    Backlog, ChangeConsumer, DeadLetter, DeadLetterRetry, LetterCount, Notifications, ObjectReader,
+    RetryOutcome, TestMessage, Webhook,
 };
 use holdfast_metadata::identity::{Author, AuthoredKey, BucketContext};
 use holdfast_metadata::links::RuleAuthor;
-use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
+use holdfast_metadata::model::{
+    Attributes, BucketId, Change, ChangeCursor, Version, VersionSelector,
+};
 use holdfast_metadata::{Metadata, MetadataError};
 use parking_lot::Mutex;
 
@@ -58,6 +60,16 @@ pub(super) trait Log: Send + Sync + 'static {
         change: &Change,
     ) -> Result<Option<String>, MetadataError>;
 
+    /// Returns the attributes of a change's version, if that write still exists and the rule's author
+    /// may read it. `page` is the result of the last `changes`.
+    async fn attributes(
+        &self,
+        author: &RuleAuthor,
+        bucket_name: &str,
+        change: &Change,
+        page: &[Change],
+    ) -> Result<Option<Attributes>, MetadataError>;
+
     /// Saves the delivery's cursor: all changes up to `cursor` are done.
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError>;
 
@@ -102,6 +114,10 @@ pub(super) struct MetadataLog {
     /// A cache of the access rights of the rules' authors. It is cleared for each page of changes,
     /// so that a new Deny applies to every later change.
     rights: Mutex<HashMap<(BucketId, RuleAuthor), Option<Rights>>>,
+    /// The same for their rights to read objects.
+    readers: Mutex<HashMap<(BucketId, RuleAuthor), Option<ObjectReader>>>,
+    /// The current versions of the page's keys, read with one statement for each bucket.
+    current: Mutex<HashMap<BucketId, HashMap<Vec<u8>, Version>>>,
 }
 
 /// A rule's author, and its bucket unless that has been deleted.
@@ -115,7 +131,41 @@ impl MetadataLog {
             number: webhook.number,
             consumer: webhook.consumer(),
             rights: Mutex::default(),
+            readers: Mutex::default(),
+            current: Mutex::default(),
         }
+    }
+
+    /// Returns the version that a change wrote or updated, unless it was deleted or overwritten.
+    async fn version_of(
+        &self,
+        change: &Change,
+        page: &[Change],
+    ) -> Result<Option<Version>, MetadataError> {
+        let (bucket, key) = (change.bucket, change.key.as_slice());
+        if !self.current.lock().contains_key(&bucket) {
+            let in_bucket = page.iter().filter(|it| it.bucket == bucket);
+            let mut keys = Vec::from_iter(in_bucket.map(|it| it.key.as_slice()));
+            keys.sort_unstable();
+            keys.dedup();
+            let found = self.metadata.find_many(bucket, &keys, 0).await?.into_iter();
+            let by_key = found.map(|(version, _)| (version.key.clone(), version));
+            self.current.lock().insert(bucket, by_key.collect());
+        }
+        let current = self.current.lock()[&bucket].get(key).cloned();
+        let version = match current {
+            Some(it) if it.version_id == change.version_id => it,
+            None if change.version_id.is_null() => return Ok(None),
+            _ => {
+                let exact = VersionSelector::Exact(change.version_id.clone());
+                match self.metadata.version(bucket, key, &exact).await {
+                    Err(MetadataError::NoSuchVersion) => return Ok(None),
+                    found => found?,
+                }
+            }
+        };
+        // An overwrite of the null version has the same id, and a later sequence number.
+        Ok(Some(version).filter(|it| it.sequence <= change.sequence && it.etag == change.etag))
     }
 
     async fn read_rights(
@@ -163,6 +213,8 @@ impl Log for MetadataLog {
         limit: usize,
     ) -> Result<Vec<Change>, MetadataError> {
         self.rights.lock().clear();
+        self.readers.lock().clear();
+        self.current.lock().clear();
         self.metadata.changes(after, limit).await
     }
 
@@ -189,6 +241,31 @@ impl Log for MetadataLog {
             };
             key.listing_denial(bucket_name, bucket.as_deref())
         }))
+    }
+
+    async fn attributes(
+        &self,
+        author: &RuleAuthor,
+        bucket_name: &str,
+        change: &Change,
+        page: &[Change],
+    ) -> Result<Option<Attributes>, MetadataError> {
+        let id = (change.bucket, author.clone());
+        if !self.readers.lock().contains_key(&id) {
+            let reader = self
+                .metadata
+                .object_reader(change.bucket, bucket_name, author)
+                .await?;
+            self.readers.lock().insert(id.clone(), reader);
+        }
+        let version = self.version_of(change, page).await?;
+        let readers = self.readers.lock();
+        let may_read = |it: &Version| {
+            readers[&id]
+                .as_ref()
+                .is_some_and(|reader| reader.may_read(it))
+        };
+        Ok(version.filter(may_read).map(|it| it.attributes))
     }
 
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError> {

@@ -12,8 +12,8 @@ use holdfast_net::Net;
 use holdfast_types::Clock;
 use parking_lot::Mutex;
 
-use super::event::test_body;
-use super::target::{HttpTarget, PostOutcome, Target, WebhookError};
+use super::event::test_message;
+use super::target::{self, PostOutcome, WebhookError};
 
 /// One webhook's status, written by its delivery.
 #[derive(Debug)]
@@ -161,7 +161,7 @@ impl WebhookBoard {
         let webhooks = self.metadata.webhooks().await?;
         let webhook = webhooks.iter().find(|webhook| webhook.name == name);
         let webhook = webhook.ok_or(MetadataError::NotFound("webhook"))?;
-        let target = match HttpTarget::new(webhook, Arc::clone(&self.net)).await {
+        let target = match target::open(webhook, Arc::clone(&self.net)).await {
             Ok(target) => target,
             Err(reason) => return Ok(Err(reason)),
         };
@@ -171,7 +171,8 @@ impl WebhookBoard {
             request_id: "test".to_owned(),
             at_ms: self.clock.now_ms(),
         };
-        Ok(match target.post(test_body(&message)).await {
+        let message = test_message(&message, webhook.detail.options.format);
+        Ok(match target.post(&message).await {
             PostOutcome::Taken => Ok(()),
             PostOutcome::Poison(refusal) | PostOutcome::Failing(refusal, _) => {
                 Err(WebhookError::Refused(refusal))

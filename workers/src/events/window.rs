@@ -13,6 +13,8 @@ use holdfast_metadata::model::{BucketId, ChangeCursor};
 use holdfast_types::mutant::{self, Mutant};
 use tokio::time::Instant;
 
+use super::target::Message;
+
 /// A bucket and a key in it.
 pub(super) type KeyName = (BucketId, Arc<[u8]>);
 
@@ -29,8 +31,8 @@ pub(super) struct Event {
     pub(super) name: &'static str,
     /// The bucket's name.
     pub(super) bucket_name: String,
-    /// The JSON body to post.
-    pub(super) body: String,
+    /// What is posted.
+    pub(super) message: Message,
     /// When the change happened.
     pub(super) at_ms: u64,
 }
@@ -286,7 +288,11 @@ mod tests {
             cursor: at(number),
             name: "s3:ObjectCreated:Put",
             bucket_name: "b".to_owned(),
-            body: format!("{key}{number}"),
+            message: Message {
+                id: String::new(),
+                key: key.to_owned(),
+                body: format!("{key}{number}"),
+            },
             at_ms: number,
         };
         window.push((BucketId(1), key.as_bytes().into()), event, now);
@@ -294,7 +300,7 @@ mod tests {
 
     fn take(window: &mut Window, now: Instant) -> Option<(Slot, String)> {
         let (slot, event) = window.take(now)?;
-        Some((slot, event.body.clone()))
+        Some((slot, event.message.body.clone()))
     }
 
     #[tokio::test(start_paused = true)]

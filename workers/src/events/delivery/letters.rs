@@ -18,8 +18,9 @@ use holdfast_metadata::events::{DeadLetterRetry, LetterCount, RetryOutcome};
 use holdfast_metadata::model::ChangeCursor;
 use tokio::time::Instant;
 
+use super::super::event::letter_message;
 use super::super::window::FailedAttempts;
-use super::{Delivery, Log, Post, PostOutcome, Target};
+use super::{Delivery, Log, Post, PostOutcome};
 use crate::worker::RETRY;
 
 /// The state of a webhook's dead letters.
@@ -88,7 +89,7 @@ impl DeadLetterState {
     }
 }
 
-impl<L: Log, T: Target> Delivery<L, T> {
+impl<L: Log> Delivery<L> {
     /// Posts the next requested letter, if there is one and it is due.
     pub(super) async fn post_dead_letter(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
@@ -122,7 +123,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         self.in_flight += 1;
         let target = Arc::clone(&self.target);
         self.posts.spawn(async move {
-            let outcome = target.post(request.letter.body.clone()).await;
+            let outcome = target.post(&letter_message(&request.letter)).await;
             (Post::Letter(request), now, outcome)
         });
         Ok(())

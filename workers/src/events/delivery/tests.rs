@@ -22,6 +22,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::sim_log::SimLog;
+use super::super::target::Message;
 use super::*;
 
 /// An event's identity at the target: key and sequencer.
@@ -177,7 +178,7 @@ impl World {
         let mut inner = self.lock();
         let change = inner.changes.last().unwrap().clone();
         let rules = rules_of(change.notification);
-        let rule = rule_for(&rules, 1, &change).unwrap();
+        let rule = rule_for(&rules, 1, &change, EventFormat::Aws).unwrap();
         let letter = DeadLetter {
             webhook: webhook_consumer("hook", 1),
             cursor: change.cursor,
@@ -185,7 +186,9 @@ impl World {
             bucket_name: rules.bucket_name.clone(),
             key: change.key.clone(),
             event: name(change.event).unwrap().to_owned(),
-            body: body(&common_fields(), &change, &rules.bucket_name, rule),
+            body: RecordFields::new(&common_fields(), &change, &rules.bucket_name, rule)
+                .message(EventFormat::Aws, None)
+                .body,
             reason: "400".to_owned(),
             at_ms: 1,
             asked_ms: None,
@@ -319,6 +322,7 @@ fn rules_of(number: u64) -> Notifications {
         is_capitalized: false,
         author: None,
         owner_id: None,
+        has_author_rights: false,
     };
     Notifications {
         bucket_name: "b".to_owned(),
@@ -368,11 +372,13 @@ struct SimTarget(Arc<World>);
 
 #[boxed]
 impl Target for SimTarget {
-    async fn post(&self, body: String) -> PostOutcome {
+    async fn post(&self, message: &Message) -> PostOutcome {
+        let body = &message.body;
         let weather = self.0.lock().weather;
         self.0.lock().posts += 1;
         let is_test = body.contains("s3:TestEvent");
-        let seen = if is_test { None } else { Some(seen_in(&body)) };
+        let seen = if is_test { None } else { Some(seen_in(body)) };
+        assert!(is_test || body.contains(&message.id), "{message:?}");
         let key = seen.as_ref().map(|(key, _)| key.clone());
         let _posting = key.map(|key| Posting::begin(&self.0, key));
         tokio::time::sleep(Duration::from_millis(self.0.between(0, weather.slow_ms))).await;
@@ -423,11 +429,11 @@ impl<F: Future<Output = ()>> Future for Budget<F> {
     }
 }
 
-fn delivery(world: &Arc<World>) -> Delivery<SimLog, SimTarget> {
+fn delivery(world: &Arc<World>) -> Delivery<SimLog> {
     pausable(world, watch::Sender::new(false).subscribe())
 }
 
-fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLog, SimTarget> {
+fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLog> {
     let webhook = Webhook {
         name: "hook".to_owned(),
         number: 1,
@@ -437,8 +443,9 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
             allow_loopback: false,
             allow_link_local: false,
             created_ms: 0,
+            options: Default::default(),
         },
-        token: None,
+        secrets: None,
     };
     let begin = {
         let inner = world.lock();
@@ -456,6 +463,8 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
             clock: Arc::new(ManualClock::new(1_767_225_600_000)),
             paused,
             refusal_timeout: Duration::from_secs(3600),
+            format: EventFormat::Aws,
+            is_broker: false,
         },
         begin,
     )
@@ -753,6 +762,7 @@ fn a_target_that_asks_for_time_is_given_it() {
     let now = Instant::now();
     let after = |seconds| now + Duration::from_secs(seconds);
     let mut breaker = Breaker {
+        max_in_flight: MAX_IN_FLIGHT,
         failures: 0,
         open_until: now,
         opened_at: now,

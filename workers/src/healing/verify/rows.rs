@@ -2,13 +2,13 @@
 //! queues. Each page is one snapshot of the metadata, so no recheck is needed.
 
 use holdfast_erasure::MemoryUse;
+use holdfast_metadata::events::CHANGE_LOG_BOUNDS;
 use holdfast_metadata::model::BucketId;
 use holdfast_metadata::repair::audit::{ChangeAudit, OwnerName, Totals, UsageAudit};
 use holdfast_model::verification::{AffectedObject, Invariant};
 
 use super::progress::Phase;
 use super::{Run, VerifyError, affected};
-use crate::cleanup::change_log::CHANGE_LOG_BOUNDS;
 
 /// Number of versions that one statement sums in a large bucket.
 const SUMMED_AT_ONCE: usize = 10_000;

@@ -2,6 +2,7 @@
 
 use holdfast_metadata::events::{Backlog, ChangeConsumer, LetterCount, RetryOutcome};
 use holdfast_metadata::links::RuleAuthor;
+use holdfast_metadata::model::Attributes;
 
 use super::*;
 
@@ -46,6 +47,16 @@ impl Log for SimLog {
         _bucket_name: &str,
         _change: &Change,
     ) -> Result<Option<String>, MetadataError> {
+        Ok(None)
+    }
+
+    async fn attributes(
+        &self,
+        _author: &RuleAuthor,
+        _bucket_name: &str,
+        _change: &Change,
+        _page: &[Change],
+    ) -> Result<Option<Attributes>, MetadataError> {
         Ok(None)
     }
 
