@@ -1,8 +1,5 @@
-//! Handlers that create, change, show, test and delete webhooks. A webhook's token is stored but never
+//! Handlers that create, change, show, test and delete webhooks. A webhook's secrets are stored but never
 //! shown.
-//!
-//! A forbidden address is refused here if the URL has it literally. If a host name resolves to such
-//! an address, the connection is refused later.
 
 pub(crate) mod dead_letters;
 
@@ -11,13 +8,14 @@ use holdfast_admin_api::endpoint::route::DeletedView;
 use holdfast_admin_api::grants::GrantsView;
 use holdfast_admin_api::links::registry::SecretComparisonView;
 use holdfast_admin_api::webhooks::{
-    CreateWebhook, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView, webhook_arn,
+    CreateWebhook, EventFormat, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView,
+    webhook_arn,
 };
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::events::{Webhook, WebhookDetail};
+use holdfast_metadata::events::{Webhook, WebhookBacklog, WebhookDetail, WebhookSecrets};
 use holdfast_metadata::grants::GrantKind;
-use holdfast_net::{Allowance, HttpUrl};
-use holdfast_workers::Notifier;
+use holdfast_workers::{Notifier, check_webhook};
 use sha2::{Digest as _, Sha256};
 
 use crate::grants;
@@ -29,9 +27,9 @@ use crate::state::Admin;
 handlers!(Admin: list, create, update, compare_token, show, change_grants, delete, test);
 
 async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView> {
-    let mut webhooks = Vec::new();
+    let (mut webhooks, backlogs) = (Vec::new(), admin.metadata.webhook_backlogs().await?);
     for webhook in admin.metadata.webhooks().await? {
-        webhooks.push(admin.webhook_view(webhook).await?);
+        webhooks.push(admin.webhook_view(webhook, &backlogs).await?);
     }
     Ok(WebhooksView {
         webhooks,
@@ -41,60 +39,51 @@ async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView>
 
 async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<WebhookView> {
     // The error for an unparsable body does not quote the body, which may hold the token.
-    let request: CreateWebhook = call.body()?;
-    check(&request)?;
-    let mut webhook = webhook_of(request, 0, admin.clock.now_ms());
-    if admin.metadata.webhooks().await?.len() >= MAX_WEBHOOKS {
-        return Err(AdminError::conflict(format!(
-            "the limit of {MAX_WEBHOOKS} webhooks is reached: remove one first"
-        )));
-    }
-    match admin.metadata.create_webhook(webhook.clone()).await {
-        Ok(number) => {
-            tracing::info!(webhook = webhook.name, "created a webhook");
-            webhook.number = number;
-            admin.webhook_view(webhook).await
-        }
-        Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
-            "webhook {} already exists",
-            webhook.name
-        ))),
-        Err(error) => Err(error.into()),
-    }
+    let webhook = admin.create_webhook(call.body()?).await?;
+    admin.webhook_view(webhook, &[]).await
 }
 
 async fn update(admin: &Admin, call: &Call<api::UpdateWebhook>) -> Reply<WebhookView> {
     let old = admin.webhook(&call.params.webhook).await?;
-    let request = CreateWebhook {
-        name: old.name,
-        ..call.body()?
-    };
-    check(&CreateWebhook {
-        token: request.token.clone().filter(|it| !it.is_empty()),
-        ..request.clone()
-    })?;
-    let new = webhook_of(request, old.number, old.detail.created_ms);
-    admin.metadata.update_webhook(new).await?;
-    tracing::info!(webhook = call.params.webhook, "changed a webhook");
+    admin.update_webhook(old, call.body()?).await?;
     let changed = admin.webhook(&call.params.webhook).await?;
-    admin.webhook_view(changed).await
+    admin
+        .webhook_view(changed, &admin.metadata.webhook_backlogs().await?)
+        .await
 }
 
 async fn compare_token(
     admin: &Admin,
     call: &Call<api::CompareWebhookToken>,
 ) -> Reply<SecretComparisonView> {
-    let stored = admin.webhook(&call.params.webhook).await?.token;
-    // Compare hashes, so that the timing reveals nothing about the token.
-    let [stored, given] =
-        [stored, call.body()?.token].map(|it| Sha256::digest(it.unwrap_or_default()));
+    let stored = admin.webhook(&call.params.webhook).await?.secrets;
+    let request: CreateWebhook = call.body()?;
+    // Compare hashes, so that the timing reveals nothing about the secrets.
+    let digests = |it: WebhookSecrets| {
+        [it.token, it.client_key].map(|it| Sha256::digest(it.unwrap_or_default()))
+    };
     Ok(SecretComparisonView {
-        is_equal: stored == given,
+        is_equal: stored.is_some_and(|it| digests(secrets_of(&request, it.clone())) == digests(it)),
     })
 }
 
-fn webhook_of(request: CreateWebhook, number: u64, created_ms: u64) -> Webhook {
-    Webhook {
+/// Applies a request to the `old` secrets: an omitted secret stays, and an empty one is removed.
+fn secrets_of(request: &CreateWebhook, old: WebhookSecrets) -> WebhookSecrets {
+    let merge = |new: &Option<String>, old| new.clone().or(old).filter(|it| !it.is_empty());
+    WebhookSecrets {
+        token: merge(&request.token, old.token),
+        client_key: merge(&request.client_secret_key, old.client_key),
+    }
+}
+
+/// Checks a request, and returns the webhook that it describes.
+async fn webhook_of(
+    request: CreateWebhook,
+    secrets: Option<WebhookSecrets>,
+    (number, created_ms): (u64, u64),
+) -> Result<Webhook, AdminError> {
+    check(&request)?;
+    let webhook = Webhook {
         name: request.name,
         number,
         detail: WebhookDetail {
@@ -103,9 +92,13 @@ fn webhook_of(request: CreateWebhook, number: u64, created_ms: u64) -> Webhook {
             allow_loopback: request.allow_loopback,
             allow_link_local: request.allow_link_local,
             created_ms,
+            options: request.options,
         },
-        token: request.token,
-    }
+        secrets,
+    };
+    let checked = check_webhook(&webhook).await;
+    checked.map_err(|error| AdminError::invalid(error.to_string()))?;
+    Ok(webhook)
 }
 
 async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatusView> {
@@ -115,7 +108,9 @@ async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatu
         .dead_letters(&found.consumer(), SHOWN_LETTERS)
         .await?;
     Ok(WebhookStatusView {
-        webhook: admin.webhook_view(found).await?,
+        webhook: admin
+            .webhook_view(found, &admin.metadata.webhook_backlogs().await?)
+            .await?,
         dead_letters: dead_letters::views(letters, call.caller()?.key_filter(&admin.metadata))
             .await?,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
@@ -157,7 +152,80 @@ impl Admin {
         Ok(found.ok_or(MetadataError::NotFound("webhook"))?)
     }
 
-    async fn webhook_view(&self, webhook: Webhook) -> Reply<WebhookView> {
+    /// Creates or changes the webhook that MinIO's variables describe.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    #[boxed]
+    pub async fn put_minio_target(&self, request: CreateWebhook) -> Result<(), String> {
+        let all = self
+            .metadata
+            .webhooks()
+            .await
+            .map_err(|it| it.to_string())?;
+        let result = match all.into_iter().find(|it| it.name == request.name) {
+            None => self.create_webhook(request).await.map(drop),
+            Some(old) if old.detail.options.format == EventFormat::Minio => {
+                self.update_webhook(old, request).await
+            }
+            // Its receiver may depend on AWS's format.
+            Some(_) => Err(AdminError::conflict(
+                "a webhook of that name has AWS's format: give it the format minio, or remove the variables",
+            )),
+        };
+        result.map_err(|error| error.message)
+    }
+
+    async fn create_webhook(&self, request: CreateWebhook) -> Result<Webhook, AdminError> {
+        let secrets = secrets_of(&request, WebhookSecrets::default());
+        let webhook = webhook_of(request, Some(secrets), (0, self.clock.now_ms())).await?;
+        if self.metadata.webhooks().await?.len() >= MAX_WEBHOOKS {
+            return Err(AdminError::conflict(format!(
+                "the limit of {MAX_WEBHOOKS} webhooks is reached: remove one first"
+            )));
+        }
+        match self.metadata.create_webhook(webhook.clone()).await {
+            Ok(number) => {
+                tracing::info!(webhook = webhook.name, "created a webhook");
+                Ok(Webhook { number, ..webhook })
+            }
+            Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
+                "webhook {} already exists",
+                webhook.name
+            ))),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn update_webhook(
+        &self,
+        old: Webhook,
+        mut request: CreateWebhook,
+    ) -> Result<(), AdminError> {
+        request.name.clone_from(&old.name);
+        let secrets = match request.token.is_some() || request.client_secret_key.is_some() {
+            true => Some(secrets_of(
+                &request,
+                old.secrets.clone().unwrap_or_default(),
+            )),
+            false => old.secrets.clone(),
+        };
+        let mut new = webhook_of(request, secrets, (old.number, old.detail.created_ms)).await?;
+        if new != old {
+            // Keep the stored secrets, so that a concurrent change of them is not undone.
+            new.secrets.take_if(|it| old.secrets.as_ref() == Some(&*it));
+            self.metadata.update_webhook(new).await?;
+            tracing::info!(webhook = old.name, "changed a webhook");
+        }
+        Ok(())
+    }
+
+    async fn webhook_view(
+        &self,
+        webhook: Webhook,
+        backlogs: &[WebhookBacklog],
+    ) -> Reply<WebhookView> {
+        let backlog = backlogs.iter().find(|it| it.webhook == webhook.name);
         let grants = grants::views(self, GrantKind::Webhook, &webhook.name).await?;
         let mut deliveries = self.webhooks.list().into_iter();
         let delivery = deliveries.find(|delivery| delivery.name == webhook.name);
@@ -165,7 +233,9 @@ impl Admin {
             arn: webhook_arn(&webhook.name),
             name: webhook.name,
             url: webhook.detail.url,
-            has_token: webhook.token.is_some(),
+            has_token: webhook.secrets.is_none_or(|it| it.token.is_some()),
+            options: webhook.detail.options,
+            seconds_left: backlog.map(|it| it.seconds_left(self.metadata.now_ms())),
             allow_private: webhook.detail.allow_private,
             allow_loopback: webhook.detail.allow_loopback,
             allow_link_local: webhook.detail.allow_link_local,
@@ -183,31 +253,41 @@ fn check(request: &CreateWebhook) -> Result<(), AdminError> {
             "a webhook's name is 1 to 64 letters, digits, `.`, `_` or `-`",
         ));
     }
-    let is_token = |token: &String| {
-        (1..=1024).contains(&token.len()) && token.bytes().all(|b| b.is_ascii_graphic())
-    };
-    if !request.token.as_ref().is_none_or(is_token) {
+    let options = &request.options;
+    let is_line = |text: &String| text.len() <= 1024 && !text.contains(char::is_control);
+    if !request.token.iter().chain(&options.user).all(is_line) {
         return Err(AdminError::invalid(
-            "a token is 1 to 1024 printable ASCII characters without spaces",
+            "a token, password or user is one line of at most 1024 bytes",
         ));
     }
-    let url = HttpUrl::parse(&request.url)
-        .map_err(|error| AdminError::invalid(format!("the address can't be used: {error}")))?;
-    let allowance = Allowance {
-        private: request.allow_private,
-        loopback: request.allow_loopback,
-        link_local: request.allow_link_local,
-    };
-    if url.ip().is_some_and(|ip| !allowance.admits(ip)) {
-        return Err(AdminError::invalid(format!(
-            "{} is a blocked address: if this is intended, allow its address range \
-             (allow_private, allow_loopback or allow_link_local)",
-            url.host()
-        )));
+    let pems = [
+        &options.ca_pem,
+        &options.client_cert_pem,
+        &request.client_secret_key,
+    ];
+    if pems.into_iter().flatten().any(|it| it.len() > MAX_PEM_LEN) {
+        return Err(AdminError::invalid(
+            "a certificate or key is longer than 32 KiB: leave out the certificates that are not needed",
+        ));
+    }
+    let mut shown = pems[..2].iter().copied().flatten();
+    if shown.any(|it| it.contains("PRIVATE KEY")) {
+        return Err(AdminError::invalid(
+            "a certificate's file also has a private key, which would be shown: give the key a file of its own",
+        ));
+    }
+    let has_key = request
+        .client_secret_key
+        .as_ref()
+        .is_some_and(|it| !it.is_empty());
+    if has_key && options.client_cert_pem.is_none() {
+        return Err(AdminError::invalid("the client key needs its certificate"));
     }
     Ok(())
 }
 
+/// Maximum length of a PEM text. The delivering worker reads all webhooks each second.
+const MAX_PEM_LEN: usize = 32 << 10;
 /// Maximum number of webhooks. Each has its own reader of the change log.
 const MAX_WEBHOOKS: usize = 100;
 /// Maximum number of dead letters (events that the webhook refused) in a webhook's status.
@@ -218,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invalid_names_tokens_and_urls_are_rejected() {
+    fn invalid_names_and_tokens_are_rejected() {
         let good = CreateWebhook {
             name: "hook".to_owned(),
             url: "https://events.example/hook".to_owned(),
@@ -237,37 +317,9 @@ mod tests {
                 "{name}"
             );
         }
-        for token in ["", "a b", "a\r\nx: y", "é", &"x".repeat(1025)] {
+        for token in ["a\r\nx: y", "a\0b", &"x".repeat(1025)] {
             let refused = with(&|request| request.token = Some(token.to_owned())).unwrap_err();
-            assert!(token.is_empty() || !refused.contains(token), "{refused}");
-        }
-        for url in [
-            "",
-            "ftp://h/",
-            "http://u:p@h/",
-            "http://127.0.0.1/",
-            "http://[::1]/",
-            "http://10.0.0.1/",
-            "http://169.254.169.254/latest/meta-data/",
-            "http://0.0.0.0/",
-        ] {
-            assert!(
-                with(&|request| request.url = url.to_owned()).is_err(),
-                "{url}"
-            );
-        }
-        for (url, allow) in [
-            ("http://127.0.0.1/", "loopback"),
-            ("http://10.0.0.1/", "private"),
-            ("http://169.254.169.254/", "link-local"),
-        ] {
-            let allowed = with(&|request| {
-                request.url = url.to_owned();
-                request.allow_loopback = allow == "loopback";
-                request.allow_private = allow == "private";
-                request.allow_link_local = allow == "link-local";
-            });
-            assert_eq!(allowed, Ok(()), "{url}");
+            assert!(!refused.contains(token), "{refused}");
         }
     }
 }

@@ -13,6 +13,8 @@ use crate::endpoint::{WorkerChoice, endpoints};
 use crate::grants::GrantView;
 use crate::links::registry::SecretComparisonView;
 
+pub use holdfast_model::notification::{EventFormat, SaslMechanism, WebhookOptions};
+
 endpoints! {
     /// Lists the webhooks.
     ListWebhooks: GET "/admin/v1/webhooks",
@@ -23,10 +25,10 @@ endpoints! {
     /// Shows a webhook and its newest 100 dead letters.
     GetWebhook(webhook): GET "/admin/v1/webhooks/{webhook}",
         () => WebhookStatusView, worker(WorkerChoice::Notifier);
-    /// Replaces a webhook's address and allowances, and keeps its pending events. An omitted `token` stays, and an empty one is removed.
+    /// Replaces a webhook's address, allowances and options, and keeps its pending events. An omitted `token` or `client_secret_key` stays, and an empty one is removed.
     UpdateWebhook(webhook): PUT "/admin/v1/webhooks/{webhook}",
         CreateWebhook => WebhookView, all_rights(), worker(WorkerChoice::Notifier);
-    /// Reports whether a webhook has this `token`. It changes nothing.
+    /// Reports whether a webhook has this `token` and `client_secret_key`. It changes nothing.
     CompareWebhookToken(webhook): POST "/admin/v1/webhooks/{webhook}/compare-token",
         CreateWebhook => SecretComparisonView, worker(WorkerChoice::Notifier);
     /// Deletes a webhook that no bucket uses.
@@ -60,10 +62,17 @@ pub struct WebhookView {
     pub name: String,
     /// The ARN to use in a bucket's notification configuration.
     pub arn: String,
-    /// The URL that events are posted to.
+    /// The address that events are sent to.
     pub url: String,
-    /// Whether a token is sent with them.
+    /// Whether it has a token or password.
     pub has_token: bool,
+    /// `format` (`aws` or `minio`), `tls`, `ca_pem`, `client_cert_pem`, `user` and `sasl` (`plain`, `scram-sha-256` or `scram-sha-512`).
+    #[serde(default)]
+    #[cfg_attr(test, schemars(with = "crate::api::JsonObject"))]
+    pub options: WebhookOptions,
+    /// The estimated time until its oldest undelivered events are dropped; `null` without a backlog.
+    #[serde(default)]
+    pub seconds_left: Option<u64>,
     /// Whether it may be in a private network.
     pub allow_private: bool,
     /// Whether its address may be a loopback address.
@@ -79,6 +88,20 @@ pub struct WebhookView {
     /// deliver.
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub delivery: Option<WebhookStatus>,
+}
+
+impl WebhookView {
+    /// Returns the request that would change nothing.
+    pub fn request(&self) -> CreateWebhook {
+        CreateWebhook {
+            url: self.url.clone(),
+            options: self.options.clone(),
+            allow_private: self.allow_private,
+            allow_loopback: self.allow_loopback,
+            allow_link_local: self.allow_link_local,
+            ..CreateWebhook::default()
+        }
+    }
 }
 
 /// `GET /admin/v1/webhooks/NAME`.
@@ -100,10 +123,17 @@ pub struct WebhookStatusView {
 pub struct CreateWebhook {
     /// Its name.
     pub name: String,
-    /// The URL that events are posted to.
+    /// An HTTP URL, `kafka://SERVERS/TOPIC` or `nats://SERVERS/SUBJECT`.
     pub url: String,
-    /// The bearer token to send.
+    /// The token to send, or the password of a broker's user.
     pub token: Option<String>,
+    /// The private key of `options.client_cert_pem`, in PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_secret_key: Option<String>,
+    /// See [`WebhookView`].
+    #[serde(skip_serializing_if = "WebhookOptions::is_default")]
+    #[cfg_attr(test, schemars(with = "crate::api::JsonObject"))]
+    pub options: WebhookOptions,
     /// See [`WebhookView`].
     pub allow_private: bool,
     /// See [`WebhookView`].

@@ -2,7 +2,7 @@
 //!
 //! A *dead letter* is an event that was set aside after its webhook had refused it for an hour.
 
-use std::path::PathBuf;
+mod settings;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -18,13 +18,19 @@ use holdfast_admin_api::webhooks::{
 };
 use holdfast_model::status::WebhookStatus;
 
-use super::{Admin, first_line, out};
+use self::settings::WebhookSettings;
+pub(crate) use self::settings::option_values;
+use super::{Admin, out};
 use crate::text::show::{headed, number};
 
 #[derive(Debug, Subcommand)]
 pub enum WebhookCommand {
     /// Create a webhook. Prints the ARN to use in a bucket's notification configuration.
-    Create(WebhookCreateArgs),
+    Create(Box<WebhookCreateArgs>),
+    /// Change a webhook's address, secret or options. Its undelivered events are kept.
+    ///
+    /// Options that you omit stay as they are. An empty value removes one, and `=false` turns a switch off.
+    Update(Box<WebhookUpdateArgs>),
     /// List the webhooks and their delivery status.
     List,
     /// Show a webhook, with the events that its target refused.
@@ -102,27 +108,30 @@ pub struct WebhookCreateArgs {
     /// The webhook's name.
     #[arg(value_name = "NAME")]
     name: String,
-    /// The URL that events are posted to: http:// or https://.
+    /// Where events are sent: an http:// or https:// URL, kafka://HOST:PORT,.../TOPIC or nats://HOST:PORT,.../SUBJECT.
     #[arg(long, value_name = "URL")]
     url: String,
-    /// A file whose first line is sent as a bearer token; `-` is standard input.
-    #[arg(long, value_name = "FILE")]
-    auth_token_file: Option<PathBuf>,
-    /// Allow an address in a private network.
-    #[arg(long)]
-    allow_private: bool,
-    /// Allow a loopback address.
-    #[arg(long)]
-    allow_loopback: bool,
-    /// Allow a link-local address, which includes a cloud's metadata service.
-    #[arg(long)]
-    allow_link_local: bool,
+    #[command(flatten)]
+    settings: WebhookSettings,
+}
+
+#[derive(Debug, Args)]
+pub struct WebhookUpdateArgs {
+    /// The webhook's name.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// The new address, which also gets the undelivered events.
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
+    #[command(flatten)]
+    settings: WebhookSettings,
 }
 
 impl Admin {
     pub(super) async fn webhook(&self, command: WebhookCommand) -> anyhow::Result<()> {
         match command {
-            WebhookCommand::Create(args) => self.create_webhook(args).await,
+            WebhookCommand::Create(args) => self.create_webhook(*args).await,
+            WebhookCommand::Update(args) => self.update_webhook(*args).await,
             WebhookCommand::List => self.show(api::ListWebhooks, list).await,
             WebhookCommand::Status(WebhookName { name }) => {
                 self.show(api::GetWebhook::new(name), status).await
@@ -157,24 +166,26 @@ impl Admin {
     }
 
     async fn create_webhook(&self, args: WebhookCreateArgs) -> anyhow::Result<()> {
-        let token = args
-            .auth_token_file
-            .as_deref()
-            .map(first_line)
-            .transpose()?;
-        if token.as_ref().is_some_and(String::is_empty) {
-            bail!("the first line of the token file is empty");
-        }
-        let body = CreateWebhook {
+        let mut body = CreateWebhook {
             name: args.name,
             url: args.url,
-            token,
-            allow_private: args.allow_private,
-            allow_loopback: args.allow_loopback,
-            allow_link_local: args.allow_link_local,
+            ..CreateWebhook::default()
         };
+        args.settings.apply_to(&mut body)?;
         let response = self.client.call(api::CreateWebhook.with(&body)).await?;
         self.print(&response, |view: &WebhookView| format!("{}\n", view.arn))
+    }
+
+    async fn update_webhook(&self, args: WebhookUpdateArgs) -> anyhow::Result<()> {
+        let old = self.fetch(api::GetWebhook::new(&args.name)).await?;
+        let mut body = old.webhook.request();
+        body.url = args.url.unwrap_or(body.url);
+        args.settings.apply_to(&mut body)?;
+        let request = api::UpdateWebhook::new(&args.name).with(&body);
+        self.show(request, |view: &WebhookView| {
+            format!("changed {}\n", view.name)
+        })
+        .await
     }
 
     async fn list_letters(&self, args: LettersArgs) -> anyhow::Result<()> {
@@ -267,7 +278,7 @@ fn list(view: &WebhooksView) -> String {
             Cell::new(&webhook.url),
             Cell::new(state(webhook)),
             number(delivery.sent.to_string()),
-            number(waiting(&delivery)),
+            number(waiting(&delivery, webhook)),
             number(delivery.dead_letters.to_string()),
             number(delivery.skipped.to_string()),
         ]);
@@ -308,8 +319,15 @@ fn status(view: &WebhookStatusView) -> String {
         state(webhook),
         delivery.sent,
         delivery.failed,
-        waiting(&delivery),
+        waiting(&delivery, webhook),
     );
+    for (name, value) in option_values(&webhook.options) {
+        let is_pem = ["ca", "client_cert"].contains(&name);
+        text.push_str(&format!(
+            "{name:8} {}\n",
+            if is_pem { "yes" } else { value }
+        ));
+    }
     text.extend(webhook.grants.iter().map(|it| format!("granted  {it}\n")));
     let is_unknown = webhook.delivery.is_none();
     text.push_str(&missing_status_hint(
@@ -356,10 +374,18 @@ fn state(webhook: &WebhookView) -> String {
     }
 }
 
-fn waiting(delivery: &WebhookStatus) -> String {
+fn waiting(delivery: &WebhookStatus, webhook: &WebhookView) -> String {
     let more = if delivery.backlog_is_more { "+" } else { "" };
+    let left = webhook
+        .seconds_left
+        .map(|it| format!(", {} left", duration(it)));
+    let left = left.unwrap_or_default();
     match delivery.oldest_unsent_ms {
-        Some(oldest_ms) => format!("{}{more}, oldest {}", delivery.backlog, age(oldest_ms)),
+        Some(oldest_ms) => format!(
+            "{}{more}, oldest {}{left}",
+            delivery.backlog,
+            age(oldest_ms)
+        ),
         None => format!("{}{more}", delivery.backlog),
     }
 }

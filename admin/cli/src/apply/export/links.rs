@@ -58,8 +58,17 @@ impl Admin {
             return Ok(());
         };
         for webhook in view.webhooks {
-            let comment = "To create this webhook in another store, add token_file.";
-            let entry = Entry::named("webhook", &webhook.name)
+            let comment = match (webhook.has_token, &webhook.options.client_cert_pem) {
+                (true, Some(_)) => Some(
+                    "To create this webhook in another store, add token_file and client_key_file.",
+                ),
+                (true, None) => Some("To create this webhook in another store, add token_file."),
+                (false, Some(_)) => {
+                    Some("To create this webhook in another store, add client_key_file.")
+                }
+                (false, None) => None,
+            };
+            let mut entry = Entry::named("webhook", &webhook.name)
                 .with("url", Some(webhook.url))
                 .with("allow_private", webhook.allow_private.then_some(true))
                 .with("allow_loopback", webhook.allow_loopback.then_some(true))
@@ -68,7 +77,13 @@ impl Admin {
                     "grants",
                     list(webhook.grants.into_iter().map(|it| it.account)),
                 );
-            file.push(entry.with_comment(webhook.has_token.then_some(comment)));
+            for (name, value) in crate::webhook::option_values(&webhook.options) {
+                entry = match name {
+                    "tls" => entry.with(name, Some(true)),
+                    _ => entry.with(name, Some(value)),
+                };
+            }
+            file.push(entry.with_comment(comment));
         }
         Ok(())
     }

@@ -53,7 +53,10 @@ fn update(
         } else {
             "none"
         };
-        differences.push(Difference::of_values("token", before, "as in `token_file`"));
+        differences.push(match entry.request().client_secret_key {
+            Some(_) => Difference::of_values("secrets", "others", "as in their files"),
+            None => Difference::of_values("token", before, "as in `token_file`"),
+        });
     }
     if !differences.is_empty() {
         let request = api::UpdateWebhook::new(&webhook.name).with(&entry.request());
@@ -73,7 +76,7 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
             plan.keep_manual_change(what, "it was created by hand");
             continue;
         }
-        let removal = Difference::of_values("url", &address(&stored(webhook)), "none");
+        let removal = Difference::of_values("url", &address(&webhook.request()), "none");
         let request = api::DeleteWebhook::new(&webhook.name).request();
         plan.add_change(Stage::Prune, format!("delete {what}"), request)
             .add_differences([removal.with_data_loss(["its undelivered events are dropped"])]);
@@ -130,7 +133,7 @@ fn note_name(webhook: &str) -> String {
 }
 
 fn setting(entry: &WebhookEntry, webhook: &WebhookView) -> Setting {
-    let (now, wanted) = (address(&stored(webhook)), address(&entry.request()));
+    let (now, wanted) = (address(&webhook.request()), address(&entry.request()));
     // The note holds a hash, because the path of a URL may be a secret.
     Setting {
         note: note_name(&webhook.name),
@@ -141,22 +144,19 @@ fn setting(entry: &WebhookEntry, webhook: &WebhookView) -> Setting {
     }
 }
 
-fn stored(webhook: &WebhookView) -> CreateWebhook {
-    CreateWebhook {
-        url: webhook.url.clone(),
-        allow_private: webhook.allow_private,
-        allow_loopback: webhook.allow_loopback,
-        allow_link_local: webhook.allow_link_local,
-        ..CreateWebhook::default()
-    }
-}
-
-/// Formats the URL with the address ranges that are allowed for it.
+/// Formats the URL with the address ranges that are allowed for it, and its options.
 fn address(webhook: &CreateWebhook) -> String {
     let ranges = [
         webhook.allow_private.then_some(", allow_private"),
         webhook.allow_loopback.then_some(", allow_loopback"),
         webhook.allow_link_local.then_some(", allow_link_local"),
     ];
-    webhook.url.clone() + &String::from_iter(ranges.into_iter().flatten())
+    let mut text = webhook.url.clone() + &String::from_iter(ranges.into_iter().flatten());
+    for (name, value) in crate::webhook::option_values(&webhook.options) {
+        text += &match name {
+            "ca" | "client_cert" => format!(", {name} {:.12}", digest(value.trim())),
+            _ => format!(", {name} {value}"),
+        };
+    }
+    text
 }
