@@ -177,7 +177,7 @@ def test_mc(server):
     for condition in ["--tags 'kind=red apple'", "--metadata X-Amz-Meta-Colour=red"]:
         assert server.shell(f"mc find local/pages {condition}").split() == ["local/pages/b"]
     for command, message in [("watch local/pages", "`Watch` is not supported"), ("ls --zip local/pages/a.zip/", "ZIP extraction"),
-                             ("event add local/pages arn:minio:sqs::hook:webhook", "s3:ObjectAccessed:*"),
+                             ("event add local/pages arn:minio:sqs::hook:webhook", "Unable to validate"),
                              ("admin user add local app app-password", "--access-key USER")]:
         assert message in server.shell(f"timeout 60 mc {command} 2>&1 || true")
 

@@ -127,10 +127,10 @@ def test_a_versioned_bucket_tells_of_markers(s3, bucket, receiver):
     assert [(one["eventName"], one["s3"]["object"]["versionId"]) for one in records] == [
         ("ObjectCreated:Put", version), ("ObjectRemoved:DeleteMarkerCreated", marker),
         ("ObjectRemoved:Delete", version)]
-    assert [(one["userIdentity"], one["requestParameters"], one["responseElements"])
+    assert [(one["userIdentity"], one["requestParameters"], one["responseElements"]["x-amz-request-id"])
             for one in records] == [
         ({"principalId": ACCESS_KEY}, {"sourceIPAddress": ADDRESS},
-         {"x-amz-request-id": answer["ResponseMetadata"]["RequestId"]}) for answer in answers]
+         answer["ResponseMetadata"]["RequestId"]) for answer in answers]
     sequencers = [one["s3"]["object"]["sequencer"] for one in records]
     assert sequencers == sorted(sequencers)
     assert not any("Event" in body for body in receiver.bodies), "it was to be skipped"

@@ -55,8 +55,8 @@ def proxy(tmp_path):
         yield proxy
 
 
-def try_webhook(store, name, url, flags="--allow-loopback"):
-    store.admin(f"webhook create {name} --url {url}/{name} {flags}")
+def try_webhook(store, name, url):
+    store.admin(f"webhook create {name} --url {url}/{name} --allow-loopback")
     return store.admin(f"webhook test {name} 2>&1 || true")
 
 
@@ -88,6 +88,6 @@ def test_each_service_is_reached_through_the_proxy(proxy, provider, serve, tmp_p
 def test_the_address_is_checked_on_every_route(proxy, setting, hosts):
     with Recorder() as hook, Serve(proxy.config + setting) as store:
         url = f"http://localhost:{hook.port}"
-        assert "which is blocked" in try_webhook(store, "blocked", url, flags="")
+        assert "is a blocked address" in store.admin(f"webhook create blocked --url {url} 2>&1 || true")
         try_webhook(store, "allowed", url)
         assert hook.seen == ["/allowed"] and [it.rpartition(":")[0] for it in proxy.seen] in hosts

@@ -272,11 +272,9 @@ fn only_what_was_meant_is_posted_to() {
             "{host}: {refused}"
         );
     }
-    // A host name is accepted at creation, and its address is checked at each connection.
     let url = format!("http://localhost:{port}/hook");
-    server.admin_does(&["webhook", "create", "sly", "--url", &url]);
-    let refused = server.admin_refuses(&["webhook", "test", "sly"]);
-    assert!(refused.contains("which is blocked"), "{refused}");
+    let refused = server.admin_refuses(&["webhook", "create", "sly", "--url", &url]);
+    assert!(refused.contains("is a blocked address"), "{refused}");
     assert_eq!(receiver.connections(), 0);
 
     let words = ["webhook", "create", "hook", "--url", &url];
