@@ -67,7 +67,7 @@ fn is_shown(event: &tracing::Metadata<'_>) -> bool {
     *event.level() <= tracing::Level::WARN || !IS_QUIET.load(Ordering::Relaxed)
 }
 
-/// Parses the log filter. The default is `info`, except for one noisy library.
+/// Parses the log filter. The default is `info`, except for noisy libraries.
 fn filter(configured: Option<&str>) -> anyhow::Result<EnvFilter> {
     let text = configured
         .map(str::trim)
@@ -99,7 +99,7 @@ fn with_gateway_crates(text: &str) -> String {
 
 /// sqlx logs each slow statement at WARN with its text. The metadata crate logs the relevant cases
 /// itself.
-const DEFAULT_FILTER: &str = "info,sqlx=error";
+const DEFAULT_FILTER: &str = "info,sqlx=error,async_nats=off,rskafka=off,rustls=off";
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@
 mod address;
 mod directory;
 mod env_file;
+mod event_targets;
 mod folders;
 mod root_disk;
 mod running;
@@ -94,6 +95,10 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     }
 
     crate::logging::start()?;
+    let event_targets = match folders.is_legacy {
+        true => Vec::new(),
+        false => event_targets::take(&mut given),
+    };
     given.warn_of_unused(
         &used_variables,
         "see migrate.md for those that this store uses",
@@ -157,6 +162,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         directory_ca: directory::authorities(args.certs_dir.as_deref(), &given),
         directory_retries: None,
         variables: given,
+        event_targets,
         unused_certs,
         extra_certs,
         extra_addresses: [listen.others, admin.others],

@@ -11,6 +11,7 @@
 mod access_policies;
 pub(crate) mod causes;
 pub(crate) mod database;
+mod events;
 pub(crate) mod facts;
 mod gather;
 pub(crate) mod history;
@@ -86,6 +87,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(database::old_transaction::finding(facts));
         findings.extend(history::findings(facts));
         findings.extend(quotas::findings(facts));
+        findings.extend(events::finding(facts));
         findings.extend(passed_denies::findings(facts));
         findings.extend(links::findings(facts));
         findings.extend(minio_volume::findings(facts));

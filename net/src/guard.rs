@@ -144,7 +144,11 @@ pub async fn dial(
 }
 
 /// Returns the allowed addresses of `host`. The list is never empty.
-async fn allowed_addresses(
+///
+/// # Errors
+/// `Resolve` or `Blocked`.
+#[boxed]
+pub async fn allowed_addresses(
     net: &dyn Net,
     host: &str,
     port: u16,

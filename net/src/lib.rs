@@ -14,6 +14,7 @@
 pub mod address;
 mod buffered;
 pub mod client;
+mod client_tls;
 mod fetch;
 pub mod guard;
 pub mod node_address;
@@ -27,6 +28,7 @@ pub mod url;
 pub mod wire;
 
 pub use address::{Allowance, Reach, reach};
+pub use client_tls::client_tls;
 pub use fetch::{Credentials, FetchError, fetch, fetch_following};
 pub use guard::{DialError, Net, SystemNet};
 pub use post::{PostError, Poster, Reply};

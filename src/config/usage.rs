@@ -269,7 +269,7 @@ const USAGE: &[Group] = &[
         names: "worker.inventory_period_seconds worker.unknown_age_seconds \
                 worker.quarantine_seconds worker.drive_gone_seconds worker.zone_gone_seconds \
                 worker.rebalance_least_bytes worker.parity_share worker.parity_period_seconds \
-                worker.webhook_patience_seconds",
+                worker.webhook_patience_seconds worker.event_backlog_changes",
         roles: &[Serve, Worker, Cluster],
         reason: "only workers do background work",
     },

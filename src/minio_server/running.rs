@@ -16,6 +16,7 @@ use holdfast_minio::Volume;
 use holdfast_net::server::TlsFiles;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::event_targets::{self, EventTarget};
 use super::folders::{DATA, Folders, bucket_for};
 use super::stored_settings::StoredSettings;
 use super::takeover::{self, Takeover};
@@ -34,6 +35,8 @@ pub(crate) struct MinioServer {
     pub(super) retired_volume: Option<Volume>,
     /// MinIO's variables from the environment and from its variables file.
     pub(super) variables: Variables,
+    /// The event targets that those variables name.
+    pub(super) event_targets: Vec<EventTarget>,
     /// The authorities that MinIO trusts for its LDAP directory.
     pub(super) directory_ca: Option<String>,
     /// The task that keeps trying to connect that directory.
@@ -130,6 +133,9 @@ impl MinioServer {
         }
         self.findings
             .extend(wide_policies::finding(&admin.metadata, suspect_policies).await?);
+        let targets = std::mem::take(&mut self.event_targets);
+        self.findings
+            .extend(event_targets::apply(admin, targets).await);
         for finding in self
             .findings
             .iter()

@@ -318,7 +318,10 @@ fn start_cleanup(workers: &Workers, context: &WorkerContext<'_>, config: &Worker
     workers.start(MetadataMaintenance::review_fallbacks(metadata.clone()));
     workers.start(HistoryCuts::new(metadata.clone()));
     workers.start(HistoryJobs::new(metadata.clone(), check_restored_key));
-    workers.start(LogTrimmer::new(metadata.clone()));
+    workers.start(LogTrimmer::new(
+        metadata.clone(),
+        config.event_backlog_changes,
+    ));
     workers.start(Rewrapper::new(
         metadata.clone(),
         cluster.master_keys.keyring(),

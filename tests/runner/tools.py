@@ -53,7 +53,8 @@ DEBIAN = {
     "xz": ("xz", "xz-utils"),
 }
 # Installing these packages would start a server.
-UNPACKED = {"nginx": "nginx", "docker-registry": "docker-registry", "etcd": "etcd-server", "mariadb-s3": "mariadb-plugin-s3", "prometheus": "prometheus"}
+UNPACKED = {"nginx": "nginx", "docker-registry": "docker-registry", "etcd": "etcd-server", "mariadb-s3": "mariadb-plugin-s3", "nats": "nats-server",
+            "prometheus": "prometheus"}
 UNPACKED["slapd"] = "slapd ldap-utils libldap-2.5-0 libltdl7 libodbc2 libsasl2-2 libwrap0"
 UNPACKED["samba"] = ("samba samba-ad-provision samba-common samba-common-bin samba-dsdb-modules samba-libs samba-vfs-modules tdb-tools winbind "
                      "libldb2 liblmdb0 libtalloc2 libtdb1 libtevent0 libwbclient0 python3-dnspython python3-ldb python3-samba python3-talloc python3-tdb "

@@ -45,6 +45,9 @@ pub struct WorkerConfig {
     /// How long a webhook's target may refuse an event before the event becomes a dead letter. If
     /// this is too short, a failed deployment produces dead letters that an operator has to review.
     pub webhook_patience_seconds: u64,
+    /// How many changes of all buckets the change log keeps for a webhook that is behind. By default
+    /// that depends on the database.
+    pub event_backlog_changes: Option<u64>,
 }
 
 impl WorkerConfig {
@@ -112,6 +115,13 @@ impl WorkerConfig {
             return Err(ConfigError {
                 field: "sample_after_seconds",
                 reason: "the three times must be in ascending order".to_owned(),
+            });
+        }
+        if self.event_backlog_changes == Some(0) {
+            return Err(ConfigError {
+                field: "event_backlog_changes",
+                reason: "0 would drop every event: remove the setting to get the default"
+                    .to_owned(),
             });
         }
         match self.lifecycle_day_seconds {
@@ -184,6 +194,7 @@ impl Default for WorkerConfig {
             parity_share: Share::PERCENT,
             parity_period_seconds: Self::DEFAULT_PARITY_PERIOD_SECONDS,
             webhook_patience_seconds: Self::DEFAULT_WEBHOOK_PATIENCE_SECONDS,
+            event_backlog_changes: None,
         }
     }
 }

@@ -21,7 +21,7 @@ mod testing;
 mod usage;
 pub mod worker;
 
-pub use cleanup::change_log::{CHANGE_LOG_BOUNDS, LogTrimmer};
+pub use cleanup::change_log::LogTrimmer;
 pub use cleanup::lifecycle::{Lifecycle, LifecycleReport};
 pub use cleanup::maintenance::MetadataMaintenance;
 pub use cleanup::sweep::{SweepPolicy, Sweeper};
@@ -30,7 +30,7 @@ pub use cluster::marks::{MarkError, Marker, Marks, RunningMarker};
 pub use cluster::nodes::{NodeWatch, read_members};
 pub use cluster::rewrap::Rewrapper;
 pub use config::{ConfigError, WorkerConfig};
-pub use events::{CommonEventFields, Notifier, WebhookBoard, WebhookStatus};
+pub use events::{CommonEventFields, Notifier, WebhookBoard, WebhookStatus, check_webhook};
 pub use healing::census::{Census, Misplaced, Risk};
 pub use healing::inventory::{Inventory, InventoryReport, InventoryTiming};
 pub use healing::local_drives::{DriveScrub, DriveWatch};

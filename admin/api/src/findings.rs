@@ -123,6 +123,7 @@ pub enum Code {
     KeyServiceFailing,
     IdentityProviderFailing,
     DenyBypassed,
+    EventBacklog,
     LinkFailing,
     ImportFailing,
     CacheFailing,

@@ -397,7 +397,8 @@ impl Run<'_> {
         cluster.webhooks = Some(self.get(api::ListWebhooks.request()).await?.webhooks);
         for entry in self.file.webhook.clone() {
             let (name, body) = (entry.name(), entry.request());
-            if body.token.is_some() && plan::webhooks::find(cluster, name).is_some() {
+            let has_secret = body.token.is_some() || body.client_secret_key.is_some();
+            if has_secret && plan::webhooks::find(cluster, name).is_some() {
                 let request = api::CompareWebhookToken::new(name).with(&body);
                 if !self.get(request).await?.is_equal {
                     cluster.outdated_tokens.push(body.name);

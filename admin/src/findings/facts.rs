@@ -126,6 +126,7 @@ pub(crate) struct MetadataFacts {
     pub(crate) drills: BTreeMap<String, DrillRecord>,
     pub(crate) oldest_transaction: Option<OldestTransaction>,
     pub(crate) losses: LossEvidence,
+    pub(crate) webhook_backlogs: Vec<holdfast_metadata::events::WebhookBacklog>,
 }
 
 /// Facts from the background work of this region.
@@ -290,6 +291,7 @@ impl MetadataFacts {
             drills,
             oldest_transaction,
             losses,
+            webhook_backlogs,
             rollback_records,
             drives,
         ) = tokio::join!(
@@ -306,6 +308,7 @@ impl MetadataFacts {
             metadata.drills(),
             metadata.oldest_transaction(),
             LossEvidence::read(metadata),
+            metadata.webhook_backlogs(),
             metadata.mark_records(),
             metadata.drive_records(),
         );
@@ -316,6 +319,7 @@ impl MetadataFacts {
             drills: drills?,
             oldest_transaction: oldest_transaction?,
             losses: losses?,
+            webhook_backlogs: webhook_backlogs?,
             added_regions: regions?.into_iter().map(|it| it.name).collect(),
             regions_down: regions_down?,
             alert_failure: alert_failure?,

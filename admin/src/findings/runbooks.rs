@@ -42,6 +42,7 @@ pub(super) fn runbook(code: Code) -> &'static str {
         Code::DrillFailed => "docs/backup-and-restore.md#if-a-drill-fails",
         Code::CertificateExpiring | Code::NoCertificateRenewal => "docs/peers.md#renewal",
         Code::HttpsCertificateExpiring => "docs/edge.md#replace-the-certificate",
+        Code::EventBacklog => "docs/webhooks.md#how-long-events-are-kept",
         Code::QuotaLow => "docs/buckets.md#quotas",
         _ => "docs/monitoring.md#findings",
     }

@@ -118,7 +118,8 @@ pub(crate) async fn not_sealed_by(
 /// Whether any secret is encrypted under `master_key`.
 pub(crate) async fn is_any_sealed_by(tx: &mut Tx<'_>, master_key: &str) -> Result<bool> {
     let sql = "SELECT 1 FROM access_keys WHERE substr(sealed_secret, 1, 16) = $1 \
-               UNION ALL SELECT 1 FROM links WHERE substr(sealed_secret, 1, 16) = $1 LIMIT 1";
+               UNION ALL SELECT 1 FROM links WHERE substr(sealed_secret, 1, 16) = $1 \
+               UNION ALL SELECT 1 FROM webhooks WHERE substr(token, 1, 16) = $1 LIMIT 1";
     tx.exists(sql, values![master_key]).await
 }
 

@@ -9,6 +9,8 @@
 //!
 //! A person who has lost rights in a directory is denied everything, so their rules send nothing.
 
+pub(crate) mod reader;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -241,10 +243,11 @@ fn corrupt(id: &str, error: &serde_json::Error) -> MetadataError {
 }
 
 /// Returns the rights of a rule's author. Returns `None` if the account itself saved the rule, or
-/// if an older release deleted the author without saving its Denies.
+/// if an older release deleted the author without saving its Denies. Without a `bucket`, no former
+/// policies apply.
 pub(crate) async fn identity(
     tx: &mut Tx<'_>,
-    bucket: BucketId,
+    bucket: Option<BucketId>,
     author: &RuleAuthor,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
@@ -290,6 +293,9 @@ async fn stored_identity(
     if current.as_ref().is_some_and(|it| !it.policies.is_empty()) {
         return Ok(current);
     }
+    let Some(bucket) = bucket else {
+        return Ok(current);
+    };
     let Some(FormerAuthor {
         detail,
         mut policies,

@@ -1,5 +1,5 @@
 //! Caches: imports that copy only the objects that are read or pinned, and never finish. See
-//! `docs/internals/adr/0038-a-cache-is-an-import.md`.
+//! `docs/internals/adr/0039-a-cache-is-an-import.md`.
 //!
 //! - **A cache holds the only copy of nothing.** Its versions are all imported, and no client can
 //!   change them. So any of them may be dropped, and its blobs are shared with no other object.

@@ -267,6 +267,10 @@ fn one_machine() {
             it.work().quotas = vec![level("account", "ml"), level("bucket", "films")];
         }, &["warning quota-low", "warning quota-low"],
          &["history of account ml uses 90 % of its quota: 90 B of 100 B", "history set BUCKET --max-size", "history set films --max-size"]),
+        ("event backlogs", |it| {
+            let backlog = |name: &str, changes| holdfast_metadata::events::WebhookBacklog { webhook: name.to_owned(), changes, oldest_ms: u64::MAX, limit: 100 };
+            it.rows().webhook_backlogs = vec![backlog("index", 50), backlog("jobs", 49)];
+        }, &["warning event-backlog"], &["webhook index has used half", "!jobs"]),
         ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
          &["warning history-late"], &["2 min late for bucket films", "!notes"]),
         ("two crashes", |it| it.direct_reports = crashed(2), &[], &[]),

@@ -68,7 +68,7 @@ impl Metadata {
         let parsed = &self.inner.parsed_policies;
         let identity = run_query!(
             self.reader(Lookup),
-            rule_authors::identity(bucket, author, parsed)
+            rule_authors::identity(Some(bucket), author, parsed)
         )?;
         Ok(identity.map(Author::from))
     }

@@ -11,6 +11,7 @@ use holdfast_sealing::Keyring;
 
 use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};
 use crate::error::Result;
+use crate::events::webhooks;
 use crate::handle::{Metadata, run_command, run_query};
 use crate::identity::keys::fingerprints::{self, convert_to_slow};
 use crate::identity::secrets::resealing::{self, reseal};
@@ -80,6 +81,7 @@ impl Metadata {
         if run_query!(self.reader, resealing::pending(&secrets, &master_key))?.is_empty()
             && run_query!(self.reader, directory::not_sealed_by(&secrets, &master_key))?.is_empty()
             && run_query!(self.reader, registry::not_sealed_by(&secrets, &master_key))?.is_empty()
+            && run_query!(self.reader, webhooks::not_sealed_by(&secrets, &master_key))?.is_empty()
         {
             return Ok(0);
         }

@@ -75,6 +75,7 @@ pub(crate) async fn reseal(
             )
             .await?;
     }
+    sealed_count += crate::events::webhooks::reseal(tx, &secrets, &to).await?;
     sealed_count += crate::identity::directory::reseal(tx, &secrets, &to).await?;
     Ok(sealed_count + crate::links::registry::reseal(tx, &secrets, &to).await?)
 }
