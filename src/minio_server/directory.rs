@@ -54,7 +54,7 @@ pub(super) fn authorities(certs_flag: Option<&Path>, variables: &Variables) -> O
         .or_else(|| Some(std::env::home_dir()?.join(".minio/certs")));
     let entries = folder.and_then(|it| std::fs::read_dir(it.join("CAs")).ok());
     let files = entries.into_iter().flatten().flatten();
-    let mut texts = Vec::from_iter(files.filter_map(|it| read_text(&it.path()).ok()));
+    let mut texts = Vec::from_iter(files.filter_map(|it| read_text(it.path()).ok()));
     texts.retain(|it| it.contains("BEGIN CERTIFICATE") && !it.contains("PRIVATE KEY"));
     texts.sort();
     (!texts.is_empty()).then(|| texts.join("\n"))

@@ -439,6 +439,7 @@ def test_requests_continue_while_a_migration_waits_for_a_vacuum_against_wraparou
         statement = wait("the advice", advice)[1]
         sql(database, "ALTER TABLE layout_checks DROP COLUMN owner, DROP COLUMN is_underprotected", "ALTER TABLE heads DROP COLUMN last_arrived_ms",
             "DROP TABLE usage_traffic, usage_space, usage_folders, usage_sources, account_grants",
+            "DROP TABLE caches, cache_reports, cached_objects, evicted_blobs",
             "ALTER TABLE iam_sessions DROP COLUMN signed_in_ms, DROP COLUMN links_of",
             "ALTER TABLE history DROP COLUMN last_change, DROP COLUMN earlier_changes, DROP COLUMN earlier_count")
         wait("the migration", lambda: sql(database, statement, "SELECT value FROM meta WHERE name = 'schema_version'").endswith("24"))

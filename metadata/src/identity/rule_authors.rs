@@ -277,7 +277,7 @@ const DENY_ALL: &str =
 
 async fn stored_identity(
     tx: &mut Tx<'_>,
-    bucket: BucketId,
+    bucket: Option<BucketId>,
     author: &RuleAuthor,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {

@@ -70,6 +70,7 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
 
 const BACK_TO_SCHEMA_11: &str = "\
     DROP TABLE usage_traffic, usage_space, usage_folders, usage_sources, account_grants; \
+    DROP TABLE caches, cache_reports, cached_objects, evicted_blobs; \
     DROP FUNCTION holdfast_refuse_older, holdfast_journal_row CASCADE; DROP TABLE journal_queue, journal_regions; \
     ALTER TABLE heads DROP COLUMN last_arrived_ms; ALTER TABLE parts DROP COLUMN arrived_ms; \
     DELETE FROM settings WHERE name = 'protection-scan'; \

@@ -17,6 +17,7 @@ super::on_both! {
 
 const BACK_TO_SCHEMA_21: &str = "DROP FUNCTION holdfast_refuse_older CASCADE; \
     DROP TABLE usage_traffic, usage_space, usage_folders, usage_sources, account_grants; \
+    DROP TABLE caches, cache_reports, cached_objects, evicted_blobs; \
     ALTER TABLE iam_sessions DROP COLUMN signed_in_ms, DROP COLUMN links_of; \
     ALTER TABLE history DROP COLUMN last_change, DROP COLUMN earlier_changes, DROP COLUMN earlier_count; \
     ALTER TABLE heads DROP COLUMN last_arrived_ms; ALTER TABLE parts DROP COLUMN arrived_ms; \
