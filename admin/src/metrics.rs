@@ -58,7 +58,7 @@ impl Admin {
         database::export(&facts, tables, &mut page);
         data_path::export(&self.metrics.blobs, &mut page);
         drives::export(self, drive_stats, &mut page);
-        repair::export(self, &mut page);
+        repair::export(self, &facts, &mut page);
         let background = facts.background.unwrap_or_default();
         history::export(&background.history, &mut page);
         buckets::export_quotas(&background.quotas, &mut page);

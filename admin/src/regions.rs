@@ -240,6 +240,11 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         tracing::warn!(region = name, "forgetting a region");
         admin.metadata.mark_forgotten(&region).await?;
         admin.metadata.save_loss_snapshots(&region).await?;
+        // No other region may serve or fill its caches.
+        let caches = admin.metadata.caches(None).await?;
+        for cache in caches.iter().filter(|it| it.cache.region == region) {
+            admin.metadata.remove_cache(cache.bucket).await?;
+        }
         remove_drives(admin, &region).await?;
         // Remove the region's processes, or the status would report them as offline for a day.
         for heartbeat in &processes {

@@ -31,10 +31,12 @@ use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
 use holdfast_workers::Risk;
 
+use self::unreadable::Availability;
 use crate::buckets::{is_served_in_place, usage_view, with_uncopied_objects};
 use crate::findings::causes::group_by_cause;
 use crate::findings::database::write_stop::{with_write_stop, write_stop};
 use crate::findings::evaluate;
+use crate::findings::facts::Facts;
 use crate::findings::processes::requests::with_request_failures;
 use crate::http::route::{Call, Reply, handlers};
 use crate::maintenance::backups::restore_point_view;
@@ -153,7 +155,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
                 .fold(totals.usage, with_uncopied_objects),
         ),
         open_uploads: totals.open_uploads,
-        at_risk: admin.current_risk().as_ref().map(risk_view),
+        at_risk: admin.current_risk(&facts).as_ref().map(risk_view),
         lost_versions,
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
@@ -220,8 +222,8 @@ fn inexact(
 impl Admin {
     /// Returns the last count of blobs at risk. Returns `None` instead of an outdated count of
     /// zero, because operators take zero to mean that the next node may go offline.
-    pub(crate) fn current_risk(&self) -> Option<Risk> {
-        let risk = self.risk.borrow().clone()?;
+    pub(crate) fn current_risk(&self, facts: &Facts) -> Option<Risk> {
+        let risk = Availability::amend(facts.availability(), self.risk.borrow().clone()?);
         let is_outdated = risk.is_outdated(&self.drives.drives(), self.marks.as_ref());
         (risk.at_risk() > 0 || !is_outdated).then_some(risk)
     }

@@ -15,6 +15,7 @@ use super::links::LinkFacts;
 use crate::settings::master_keys::secrets;
 use crate::state::Admin;
 use crate::status::sampled::QUERY_TIMEOUT;
+use crate::status::unreadable::Availability;
 
 /// Maximum number of quotas that are read. It limits the number of metric series, because users can
 /// create any number of buckets.
@@ -112,7 +113,7 @@ impl Admin {
         let drives = self.drives.drives();
         Background {
             is_risk_outdated: risk.iter().any(|it| it.is_outdated(&drives, marks)),
-            risk,
+            risk: risk.map(|it| Availability::amend(availability.as_ref(), it)),
             availability,
             offline_seconds: sources.timer.offline_seconds(),
             drive_gone_seconds: sources.drive_gone_seconds,

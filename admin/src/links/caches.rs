@@ -31,8 +31,14 @@ fn no_cache(name: &str) -> AdminError {
 async fn list(admin: &Admin, _: &Call<api::ListCaches>) -> Reply<CachesView> {
     let mut caches = cache_views(&admin.metadata).await?;
     let paused = workers::pause_notice(&admin.metadata, IMPORT).await?;
+    let (processes, facts) = (admin.metadata.processes().await?, &admin.facts);
+    let regions = workers::regions_with_workers(&processes, &facts.first_region);
+    let regions = Vec::from_iter(regions.chain([&facts.region]).map(|it| it.to_string()));
     for cache in caches.iter_mut().filter(|it| it.error.is_none()) {
-        cache.error.clone_from(&paused);
+        cache.error = match regions.contains(&cache.region) {
+            true => paused.clone(),
+            false => Some(format!("region {} has no running worker", cache.region)),
+        };
     }
     Ok(CachesView { caches })
 }

@@ -6,6 +6,7 @@
 use holdfast_workers::{RepairBacklog, RepairStatus, Risk};
 
 use super::page::{Page, Row, counter, gauge, gauge_if_known, label, seconds_since};
+use crate::findings::facts::Facts;
 use crate::state::Admin;
 
 const RISK: [Row<Risk>; 3] = [
@@ -100,8 +101,8 @@ const SPREAD: [Row<u64>; 1] = [counter(
     |moved_bytes| *moved_bytes,
 )];
 
-pub(super) fn export(admin: &Admin, page: &mut Page) {
-    page.export_if_known(&RISK, admin.current_risk());
+pub(super) fn export(admin: &Admin, facts: &Facts, page: &mut Page) {
+    page.export_if_known(&RISK, admin.current_risk(facts));
     let (status, now_ms) = (
         admin.maintenance_control.repair.status(),
         admin.clock.now_ms(),

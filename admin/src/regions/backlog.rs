@@ -255,7 +255,9 @@ pub(super) async fn only_in_region(
         .metadata
         .versions_only_in(&region, bucket.id, after)
         .await?;
+    // A cache's source has its objects too.
     let versions = found.versions.into_iter();
+    let versions = versions.filter(|_| !bucket.mode.is_cache());
     let drives = admin.nodes.iter().flat_map(|nodes| nodes.store.drives());
     let offline = drives.filter(|drive| drive.region != region && !drive.state.readable());
     Ok(AloneView {

@@ -20,6 +20,7 @@ use holdfast_admin_api::status::UnreadableView;
 use holdfast_metadata::placement::index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Drive, DriveId, Region};
+use holdfast_workers::Risk;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -43,6 +44,8 @@ pub(crate) struct Availability {
     pub(crate) at_risk: BTreeMap<Region, u64>,
     /// Whether some region has too many unreachable blobs for one count.
     needs_search: bool,
+    /// Whether unreadable blobs of caches were left out. Their objects are read from the source.
+    omits_cached: bool,
     /// The drives that were readable when the count began.
     readable: BTreeSet<DriveId>,
 }
@@ -75,6 +78,16 @@ impl AvailabilitySource {
 }
 
 impl Availability {
+    /// Removes the unreadable blobs from a census if all of them belong to caches. The census can't
+    /// tell them from others.
+    pub(crate) fn amend(counted: Option<&Self>, mut risk: Risk) -> Risk {
+        let has_others = |it: &Self| it.unreadable.is_partial || !it.unreadable.regions.is_empty();
+        if counted.is_some_and(|it| it.omits_cached && !has_others(it)) {
+            risk.at_risk_by_spares.retain(|spares, _| *spares >= 0);
+        }
+        risk
+    }
+
     /// Counts the blobs at risk, and returns for each region an iterator over the blobs that it
     /// can't read.
     async fn scan_sets(
@@ -177,9 +190,9 @@ impl Availability {
         Ok(blobs)
     }
 
-    /// Returns the placements of the `blobs` that no region can read.
+    /// Returns the placements of the `blobs` that no region can read, except those of caches.
     async fn unreadable_copies(
-        &self,
+        &mut self,
         metadata: &Metadata,
         blobs: &[BlobId],
     ) -> Result<BTreeMap<BlobId, Vec<PlacementSet>>, MetadataError> {
@@ -191,6 +204,10 @@ impl Availability {
                 .push(PlacementSet::of_one(placed));
         }
         copies.retain(|_, all| all.iter().all(|copy| self.spares(copy) < 0));
+        let unreadable = Vec::from_iter(copies.keys().copied());
+        let cached = metadata.cached_blobs(&unreadable).await?;
+        self.omits_cached |= !cached.is_empty();
+        copies.retain(|blob, _| !cached.contains(blob));
         Ok(copies)
     }
 

@@ -64,8 +64,8 @@ pub(crate) async fn due_garbage(
         .collect()
 }
 
-/// Returns the blobs after `after` that this region's caches have evicted, and that are due if the
-/// grace period is shortened by `sooner_ms`.
+/// Returns the blobs after `after` that caches have evicted, that concern this region, and that
+/// are due if the grace period is shortened by `sooner_ms`.
 #[query]
 pub async fn due_evicted(
     tx: &mut Tx<'_>,
@@ -75,10 +75,13 @@ pub async fn due_evicted(
 ) -> Result<BTreeSet<BlobId>> {
     let due_ms = horizon::due_under(tx, sooner_ms, Holds::ExceptBackups).await?;
     let after: &[u8] = after.as_ref().map_or(&[], |it| it.as_bytes());
-    let (is_only_region, region) = (!tx.has_regions(), tx.region.clone());
-    let sql = "SELECT blob_id FROM evicted_blobs WHERE blob_id > $1 AND not_before_ms <= $2 \
-               AND (region = $3 OR $4 = 1) ORDER BY blob_id LIMIT $5";
-    let page = values![after, due_ms, region.as_str(), is_only_region, limit];
+    let (all, region) = (!tx.has_regions(), tx.region.clone());
+    let sql = concat!(
+        "SELECT blob_id FROM evicted_blobs WHERE blob_id > $1 AND not_before_ms <= $2 AND ",
+        concerns_region!("evicted_blobs", "$3", "$4"),
+        " ORDER BY blob_id LIMIT $5"
+    );
+    let page = values![after, due_ms, i64::from(all), region.as_str(), limit];
     let rows = tx.fetch(sql, page).await?;
     rows.iter().map(|row| row.blob(0)).collect()
 }

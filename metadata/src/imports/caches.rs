@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::objects::{CachedObject, DamagedCopies};
-pub(crate) use self::objects::{record_copy, record_eviction};
+pub(crate) use self::objects::{is_cached, record_copy, record_eviction};
 pub use self::reports::{CacheCounts, CacheReport, KeyRead, KeyReads, Miss};
 use crate::buckets::commands::{self, lock_by_id};
 use crate::buckets::mode::{BaseMode, HistoryMode};
@@ -151,6 +151,7 @@ pub async fn start_cache(tx: &mut Tx<'_>, name: &str, cache: Cache) -> Result<()
     safe_points::recover::refuse_if_loss_snapshot(tx, &bucket).await?;
     safe_points::drop_unless_user_history(tx, bucket.id).await?;
     registry::hold(tx, &cache.link).await?;
+    super::jobs::reserve_low_sequences(tx, bucket.id).await?;
     let mut cache = cache;
     if let [only] = &bucket.regions[..] {
         cache.region = only.clone();

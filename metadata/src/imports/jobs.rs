@@ -129,7 +129,7 @@ pub async fn start_import(
 /// above the boundary. No imported version exceeds it. Neither does any row that is already in the
 /// change log, such as the deletes that emptied the bucket, so the mirror can skip those. The
 /// caller holds the bucket's exclusive lock.
-async fn reserve_low_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
+pub(super) async fn reserve_low_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     let sql = "SELECT COALESCE(MAX(sequence), 0) FROM changes WHERE bucket_id = $1";
     let logged = tx.fetch_one(sql, values![bucket.0]).await?;
     let sequence = RESERVED_SEQUENCES.max(logged.map_or(Ok(0), |row| row.number(0))?);

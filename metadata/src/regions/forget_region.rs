@@ -14,6 +14,7 @@
 use holdfast_types::{BlobId, Region};
 
 use crate::error::Result;
+use crate::imports::caches::is_cached;
 use crate::regions::intact::is_held;
 use crate::regions::{ForgetProgress, demand};
 use crate::snapshots::safe_points;
@@ -84,6 +85,8 @@ pub(crate) async fn forget_region(
              WHERE placements.region = $1 AND placements.blob_id > $3 \
              AND placements.blob_id <= $4 AND NOT ",
                 is_held!("placements.blob_id", "<> $1"),
+                " AND NOT ",
+                is_cached!("placements.blob_id"),
                 " ON CONFLICT (blob_id) DO NOTHING"
             ),
             values![region, now_ms, after, &end],

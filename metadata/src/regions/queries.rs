@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
 use crate::handle::MAX_ROWS;
+use crate::imports::caches::is_cached;
 use crate::model::BucketId;
 use crate::objects::lookup::versions::versions_and_kept_after;
 use crate::placement::blob_list;
@@ -375,6 +376,8 @@ static EXPOSED: ListSql = ListSql::new(
             "slices.blob_id",
             "<> $2 AND holder.region NOT IN (SELECT name FROM regions_down)"
         ),
+        " AND NOT ",
+        is_cached!("slices.blob_id"),
         ") SELECT buckets.name, versions.key, versions.version_id, versions.size FROM versions \
          JOIN buckets ON buckets.bucket_id = versions.bucket_id WHERE versions.uid IN (SELECT owner FROM owners) \
          UNION ALL SELECT buckets.name, kept.key, ",

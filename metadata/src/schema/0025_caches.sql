@@ -36,7 +36,6 @@ CREATE INDEX cached_objects_by_read ON cached_objects (bucket_id, read_ms, key);
 CREATE TABLE evicted_blobs (
     blob_id {BYTES} NOT NULL PRIMARY KEY,
     bucket_id BIGINT NOT NULL,
-    region TEXT {BINARY} NOT NULL,
     len BIGINT NOT NULL,
     not_before_ms BIGINT NOT NULL
 ){CLUSTERED};

@@ -10,9 +10,9 @@ use crate::sql::Dialect;
 
 /// Tables that grow with the objects, or that every write passes through. `journal_queue` has
 /// settings of its own.
-const LARGE_OR_BUSY: &str = "blobs,cached_objects,changed_blobs,changes,debts,deleted_keys,demand_copies,garbage,heads,history,\
-     import_seen,kept_versions,link_queue,link_receipts,object_parts,outcomes,owed_copies,parts,placements,samples,\
-     set_members,slices,strays,uploads,usage_deltas,versions";
+const LARGE_OR_BUSY: &str = "blobs,cached_objects,changed_blobs,changes,debts,deleted_keys,demand_copies,evicted_blobs,garbage,\
+     heads,history,import_seen,kept_versions,link_queue,link_receipts,object_parts,outcomes,owed_copies,parts,\
+     placements,samples,set_members,slices,strays,uploads,usage_deltas,versions";
 
 /// By default, a vacuum waits until a fifth of the rows are dead or new. Each vacuum after
 /// deletions reads all indexes, so thresholds lower than these would cost more than they free.

@@ -38,7 +38,7 @@ super::on_both! {
     the_secret_of_a_link_follows_the_master_key,
 }
 
-async fn add_link(world: &World) -> (Keyring, String) {
+pub(crate) async fn add_link(world: &World) -> (Keyring, String) {
     let keyring = Keyring::shared([]);
     world.metadata.use_keyring(keyring.clone());
     let master = rotate(&world.metadata, &keyring).await;

@@ -32,6 +32,7 @@ mod bounded;
 mod bucket_moves;
 mod buckets;
 mod cached_contexts;
+mod caches;
 mod changes;
 mod clock;
 mod console;

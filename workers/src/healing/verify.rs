@@ -311,7 +311,14 @@ impl Run<'_> {
                 return Ok(());
             }
             HashOutcome::Other(problems) => problems,
-            HashOutcome::Unreadable(reason) => vec![format!("its bytes can't be read: {reason}")],
+            HashOutcome::Unreadable(reason) => {
+                // The check of the fragments reports a cache's unreadable copy, as degraded.
+                let cache = reader.metadata.caches(Some(version.at.bucket)).await?;
+                if !cache.is_empty() {
+                    return Ok(());
+                }
+                vec![format!("its bytes can't be read: {reason}")]
+            }
         };
         // The version and its data may have been deleted since its row was read.
         if self.verifier.is_live && self.was_deleted(version).await? {

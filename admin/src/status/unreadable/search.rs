@@ -101,7 +101,7 @@ async fn run_pass(
     drives: &[Drive],
     progress: &watch::Sender<Progress>,
 ) -> Result<Progress, MetadataError> {
-    let (state, walks) = Availability::scan_sets(metadata, drives).await?;
+    let (mut state, walks) = Availability::scan_sets(metadata, drives).await?;
     let mut blobs = BTreeSet::new();
     for mut members in walks {
         while !members.is_empty() && blobs.len() <= MAX_BLOBS {

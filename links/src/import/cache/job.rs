@@ -3,7 +3,10 @@
 //!
 //! A restart loses only the read counts and the running copies.
 
+mod room;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,12 +18,12 @@ use holdfast_metadata::regions::pins::{CachePin, PinState};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::{Backoff, TaskSet};
 use holdfast_s3_client::Listed;
-use holdfast_types::{BlobId, Drive, DriveState};
+use holdfast_types::BlobId;
 use holdfast_workers::{Evictable, Plan, Space, WantedBlob};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use self::room::Room;
 use super::admission::{Admission, PAGE_LEN};
 use crate::Engine;
 use crate::import::copy::CopyMode;
@@ -41,8 +44,6 @@ const MAX_PAGES: usize = 20;
 const MIN_EXCESS_BYTES: u64 = 256 << 20;
 /// The status reports such an excess once it has lasted this long.
 const REPORT_EXCESS_AFTER: Duration = Duration::from_secs(60);
-/// No copy starts while less than a fiftieth of the region's capacity is free.
-const MIN_FREE_DIVISOR: u64 = 50;
 
 /// Copies objects into a cache. Cheap to clone.
 #[derive(Clone)]
@@ -51,25 +52,38 @@ pub(super) struct Filler {
     /// A handle whose commands fail once the worker has lost its lease.
     pub(super) leased: Metadata,
     pub(super) source: Source,
-    has_space: watch::Receiver<bool>,
+    room: Arc<Room>,
 }
 
 impl Filler {
     /// Copies an object of the source, unless the cache has it. An outdated copy is replaced in the
-    /// same transaction, so a pin never lacks the key.
-    pub(super) async fn copy(&self, theirs: &Version) -> Result<()> {
+    /// same transaction, so a pin never lacks the key. If there is no room, a pin's copy waits for it,
+    /// and any other is left out.
+    pub(super) async fn copy(&self, theirs: &Version, is_for_pin: bool) -> Result<()> {
         let is_copy = |own: &Version| is_same_write(own, theirs) && own.size == theirs.size;
         let (metadata, current) = (&self.engine.metadata, VersionSelector::Current);
         let own = match metadata.version(theirs.bucket, &theirs.key, &current).await {
             Ok(own) if is_copy(&own) => return Ok(()),
-            Ok(own) => Some(own.uid),
+            Ok(own) => Some((own.uid, own.size)),
             Err(MetadataError::NoSuchKey) => None,
             Err(error) => return Err(error.into()),
         };
-        let mut has_space = self.has_space.clone();
-        if has_space.wait_for(|it| *it).await.is_err() {
-            return Err(TransferError::Changed);
-        }
+        let (own, own_size) = own.unzip();
+        let growth_bytes = theirs.size.saturating_sub(own_size.unwrap_or(0));
+        let (engine, source) = (&self.engine, &self.source);
+        let _permit = loop {
+            let permit = self
+                .room
+                .enter(engine, &source.remote, theirs.size, growth_bytes);
+            match permit.boxed().await {
+                Ok(permit) => break permit,
+                Err(reason) => source.note_failure(format!("nothing is copied, because {reason}")),
+            }
+            if !is_for_pin {
+                return Ok(());
+            }
+            tokio::time::sleep(STEP).await;
+        };
         let position = ImportPosition {
             newest: own,
             replaces: own,
@@ -82,7 +96,6 @@ impl Filler {
 
     /// Copies an object that clients have read. After a failure, a later read admits it again.
     async fn copy_on_demand(self, key: String, miss: Miss) -> Result<()> {
-        let _slot = self.source.remote.slots.acquire().await;
         let listed = Listed {
             version_id: "null".to_owned(),
             is_latest: true,
@@ -93,7 +106,7 @@ impl Filler {
             class: None,
         };
         let theirs = self.source.version(&key, listed);
-        match self.copy(&theirs).await {
+        match self.copy(&theirs, false).await {
             Ok(()) | Err(TransferError::Changed) => {}
             Err(error) => self.note_failed_copy(&key, &error),
         }
@@ -118,7 +131,6 @@ struct Job {
     /// The passes by the id of their pin, each with its `walk`.
     passes: TaskSet<Uuid, Uuid, TransferError>,
     pins: Vec<CachePin>,
-    has_space: watch::Sender<bool>,
     exceeds_since: Option<Instant>,
     /// Where the search for damaged copies continues.
     damage_after: Option<BlobId>,
@@ -143,13 +155,12 @@ impl Engine {
             let counter = &self.remotes.caches.counter;
             let source = source.inspect_err(|it| counter.note_failure(bucket, it.to_string()))?;
             self.abort_import_uploads(bucket).await?;
-            let (sender, has_space) = watch::channel(false);
             let mut job = Job {
                 filler: Filler {
                     engine: self,
                     leased,
                     source: source.in_background(),
-                    has_space,
+                    room: Arc::default(),
                 },
                 bucket,
                 admission: Admission::default(),
@@ -157,12 +168,12 @@ impl Engine {
                 admitted: HashMap::new(),
                 passes: TaskSet::new(RETRY),
                 pins: Vec::new(),
-                has_space: sender,
                 exceeds_since: None,
                 damage_after: None,
             };
             loop {
                 if let Err(error) = job.step().await {
+                    job.filler.room.close();
                     job.filler.source.note_failure(error.to_string());
                 }
                 tokio::time::sleep(STEP).await;
@@ -363,34 +374,26 @@ impl Job {
         Ok(evictable)
     }
 
-    /// Lets copies start or wait, and names the reason if some wait.
+    /// Lets copies begin, unless the cache is too far over its budget.
     async fn check_space(&mut self, metadata: &Metadata, budget_bytes: u64) -> Result<()> {
+        let (room, source) = (&self.filler.room, &self.filler.source);
+        if self.copies.running() + self.passes.running() == 0 || metadata.writable().is_err() {
+            room.close();
+            self.exceeds_since = None;
+            return Ok(());
+        }
         let stored_bytes = metadata.bucket_usage(self.bucket).await?.bytes;
         let used_bytes = stored_bytes + metadata.unswept_cache_bytes(self.bucket).await?;
-        let excess_bytes = used_bytes.saturating_sub(budget_bytes);
-        let exceeds = excess_bytes > MIN_EXCESS_BYTES.max(budget_bytes / 10);
-        self.exceeds_since = exceeds.then(|| self.exceeds_since.unwrap_or_else(Instant::now));
-
-        let drives = self.filler.engine.gateway.blobs().known_drives();
-        let is_usable =
-            |it: &&Drive| it.region == *metadata.region() && it.state == DriveState::Online;
-        let sum =
-            |bytes: fn(&Drive) -> u64| drives.iter().filter(is_usable).map(bytes).sum::<u64>();
-        let is_full = sum(|it| it.free_bytes) < sum(|it| it.capacity_bytes) / MIN_FREE_DIVISOR;
-        self.has_space.send_replace(!exceeds && !is_full);
-
-        let reason = if self.copies.running() + self.passes.running() == 0 {
-            None
-        } else if is_full {
-            Some("copies wait, because the drives are full: lower the budget, or add drives")
-        } else {
-            let lasting = self
-                .exceeds_since
-                .filter(|at| at.elapsed() >= REPORT_EXCESS_AFTER);
-            lasting.map(|_| "copies wait, because pins or evicted objects that are not swept yet exceed the budget")
-        };
-        if let Some(reason) = reason {
-            self.filler.source.note_failure(reason.to_owned());
+        if used_bytes.saturating_sub(budget_bytes) <= MIN_EXCESS_BYTES.max(budget_bytes / 10) {
+            self.exceeds_since = None;
+            let bucket = metadata.bucket(source.name.as_str()).await?;
+            return room.open(&self.filler.engine, bucket).await;
+        }
+        room.close();
+        let since = self.exceeds_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= REPORT_EXCESS_AFTER {
+            let reason = "copies wait, because pins or evicted objects that are not swept yet exceed the budget";
+            source.note_failure(reason.to_owned());
         }
         Ok(())
     }

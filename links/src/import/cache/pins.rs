@@ -14,7 +14,7 @@ use holdfast_metadata::model::Version;
 use holdfast_metadata::regions::pins::{CachePin, PinState};
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3_client::{ListRequest, Marker, Page};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::job::Filler;
 use crate::import::source::PAGE_LEN;
@@ -30,7 +30,7 @@ type Entry = (String, Option<Version>);
 struct Pass {
     filler: Filler,
     pin: CachePin,
-    saved_at: Instant,
+    saved: (Instant, CachePin),
     /// The state in which the pass would end now.
     outcome: PinState,
 }
@@ -40,8 +40,8 @@ impl Filler {
         Box::pin(async move {
             let mut pass = Pass {
                 filler: self,
+                saved: (Instant::now(), pin.clone()),
                 pin,
-                saved_at: Instant::now(),
                 outcome: PinState::Ready,
             };
             match pass.run().await {
@@ -54,6 +54,11 @@ impl Filler {
 
     /// Returns the objects of a pin that has ended to the eviction order, and deletes the pin.
     pub(super) async fn end_pin(&self, pin: &CachePin) -> Result<()> {
+        self.unmark_all(pin).await?;
+        Ok(self.leased.end_cache_pin(pin).await?)
+    }
+
+    async fn unmark_all(&self, pin: &CachePin) -> Result<()> {
         let (metadata, mut after) = (&self.leased, String::new());
         let folder = Vec::from_iter(folder_key(pin));
         self.unmark(metadata.cached_among(pin.bucket, &folder).await?)
@@ -63,7 +68,7 @@ impl Filler {
                 .cached_under(pin.bucket, &pin.prefix, &after, PAGE_LEN)
                 .await?;
             let Some(last) = page.last() else {
-                return Ok(metadata.end_cache_pin(pin).await?);
+                return Ok(());
             };
             after.clone_from(&last.key);
             self.unmark(page).await?;
@@ -85,7 +90,6 @@ impl Filler {
     /// Makes the cache's key equal to the source's. Returns the listed size, and `Ready`, or the
     /// state of a pin that lacks the object.
     async fn sync(&self, (key, mut listed): Entry) -> Result<(u64, PinState)> {
-        let _slot = self.source.remote.slots.acquire().await;
         let (size, mut state) = (listed.as_ref().map_or(0, |it| it.size), PinState::Changing);
         let is_retried: fn(&TransferError) -> bool =
             |error| error.is_brief() && !matches!(error, TransferError::Changed);
@@ -113,10 +117,10 @@ impl Filler {
 
     async fn try_sync(&self, key: &str, listed: Option<&Version>) -> Result<()> {
         if let Some(listed) = listed {
-            return self.copy(listed).await;
+            return self.copy(listed, true).await;
         }
         match self.source.find(key, None).await? {
-            Some(found) => self.copy(&found).await,
+            Some(found) => self.copy(&found, true).await,
             None => {
                 let keys = BTreeSet::from([key.to_owned()]);
                 Ok(self.leased.drop_cached(self.source.bucket, keys).await?)
@@ -146,7 +150,8 @@ impl Pass {
         }
         (self.pin.state, self.pin.ready_bytes) = (PinState::Copying, 0);
         if self.filler.leased.save_cache_pin(&self.pin).await? == PinState::OverBudget {
-            return Ok(());
+            // An earlier pass may have taken objects out of the eviction order.
+            return self.filler.unmark_all(&self.pin).await;
         }
         if let Some(key) = folder_key(&self.pin) {
             // The link's key may be limited to the prefix, so a refusal does not count.
@@ -224,21 +229,23 @@ impl Pass {
         let mut synced = synced
             .buffer_unordered(filler.source.remote.parallel)
             .boxed();
-        while let Some((size, state)) = synced.try_next().await? {
-            if state == PinState::Ready {
-                self.pin.ready_bytes += size;
-            } else if self.outcome != PinState::Lost {
-                self.outcome = state;
+        loop {
+            // The progress is also saved while all copies are long, or wait for room.
+            match timeout(SAVE_EVERY, synced.try_next()).await {
+                Ok(Err(error)) => return Err(error),
+                Ok(Ok(None)) => return Ok(()),
+                Ok(Ok(Some((size, PinState::Ready)))) => self.pin.ready_bytes += size,
+                Ok(Ok(Some((_, state)))) if self.outcome != PinState::Lost => self.outcome = state,
+                Ok(Ok(Some(_))) | Err(_) => {}
             }
             self.save_if_due().await?;
         }
-        Ok(())
     }
 
     async fn save_if_due(&mut self) -> Result<()> {
-        if self.saved_at.elapsed() >= SAVE_EVERY {
+        if self.saved.0.elapsed() >= SAVE_EVERY && self.saved.1 != self.pin {
             self.filler.leased.save_cache_pin(&self.pin).await?;
-            self.saved_at = Instant::now();
+            self.saved = (Instant::now(), self.pin.clone());
         }
         Ok(())
     }

@@ -160,6 +160,16 @@ impl Space {
         fits
     }
 
+    /// Reserves space for an object of a cache. A further fiftieth of the capacity stays free,
+    /// because with less the sweeper ends the grace period of deleted data.
+    pub(crate) async fn reserve_cached(&self, bytes: u64) -> Option<Reservation> {
+        let (bytes, room) = (needed_bytes(1, bytes), self.room().await);
+        if self.shortfall(room, bytes.saturating_add(room.capacity_bytes / 50)) > 0 {
+            return None;
+        }
+        self.reserve_key(bytes).await
+    }
+
     /// Reserves space for one key. Returns `None` if it does not fit, even after the other copies
     /// have ended and been measured.
     pub(crate) async fn reserve_key(&self, bytes: u64) -> Option<Reservation> {

@@ -13,12 +13,29 @@ use crate::error::Result;
 use crate::imports::place;
 use crate::model::{Bucket, BucketId, VersionId};
 use crate::objects::versions::write::{self, WriteTarget};
+use crate::placement::{BLOB, blob_list};
 use crate::regions::intact::is_readable;
 use crate::regions::pins::{PINNED_MS, cached};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
 
 /// Number of blobs with debts that one query checks.
 const DEBTS_AT_ONCE: usize = 250;
+
+/// Whether the blob `$blob` belongs to a cache, or did until it was evicted. Such a blob never counts
+/// as lost, because the source has its bytes.
+macro_rules! is_cached {
+    ($blob:literal) => {
+        concat!(
+            "(COALESCE((SELECT 1 FROM evicted_blobs AS evicted WHERE evicted.blob_id = ",
+            $blob,
+            "), (SELECT 1 FROM caches WHERE caches.bucket_id = (SELECT bucket_id FROM versions AS cached WHERE cached.uid = \
+             (SELECT owner FROM slices AS piece WHERE piece.blob_id = ",
+            $blob,
+            " LIMIT 1)))) IS NOT NULL)"
+        )
+    };
+}
+pub(crate) use is_cached;
 
 /// A stored copy of one of the source's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,11 +79,9 @@ pub(crate) async fn record_copy(
 
 /// Records the blobs of a version that a cache is about to lose, so that they are swept early.
 pub(crate) async fn record_eviction(tx: &mut Tx<'_>, bucket: &Bucket, uid: &Uuid) -> Result<()> {
-    let sql = "INSERT INTO evicted_blobs (blob_id, bucket_id, region, len, not_before_ms) \
-               SELECT blob_id, $2, $3, len, $4 FROM slices WHERE owner = $1 ON CONFLICT (blob_id) DO NOTHING";
-    let region = bucket.regions.first().unwrap_or(&tx.region).clone();
-    let not_before_ms = tx.garbage_not_before_ms();
-    let row = values![uid, bucket.id.0, region.as_str(), not_before_ms];
+    let sql = "INSERT INTO evicted_blobs (blob_id, bucket_id, len, not_before_ms) \
+               SELECT blob_id, $2, len, $3 FROM slices WHERE owner = $1 ON CONFLICT (blob_id) DO NOTHING";
+    let row = values![uid, bucket.id.0, tx.garbage_not_before_ms()];
     tx.execute(sql, row).await.map(drop)
 }
 
@@ -76,6 +91,21 @@ pub async fn unswept_cache_bytes(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u6
     let sql = "SELECT CAST(COALESCE(SUM(len), 0) AS BIGINT) FROM evicted_blobs WHERE bucket_id = $1 \
                AND (SELECT state FROM blobs WHERE blobs.blob_id = evicted_blobs.blob_id) = 'live'";
     tx.number_or_zero(sql, values![bucket.0]).await
+}
+
+/// Returns those of `blobs` that belong to a cache, or did until they were evicted.
+#[query]
+pub async fn cached_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<BTreeSet<BlobId>> {
+    static SQL: ListSql = ListSql::new(
+        BLOB,
+        concat!(
+            "SELECT blob_id FROM listed WHERE ",
+            is_cached!("listed.blob_id")
+        ),
+    );
+    let (sql, blobs) = (SQL.text(tx.dialect()), blob_list(blobs)?);
+    let rows = tx.fetch(sql, values![&blobs]).await?;
+    rows.iter().map(|row| row.blob(0)).collect()
 }
 
 /// Returns the objects with the oldest recorded reads, except those that are marked as pinned.

@@ -40,6 +40,7 @@ fn wanted_selections(
     let mut wanted_selections = Selections::new();
     if bucket.replication.has_no_safe_points
         || bucket.mode.is_importing()
+        || bucket.mode.is_cache()
         || bucket.mode.is_deleting()
     {
         return Ok(wanted_selections);

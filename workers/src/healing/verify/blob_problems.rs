@@ -108,6 +108,17 @@ pub(super) fn find_problems(blob: &BlobAudit, observed: &[ObservedFragment]) -> 
     problems
 }
 
+/// Makes missing data only degraded if the blob is a cache's, because its source has the bytes.
+pub(super) fn excuse_loss(problems: &mut [Problem], is_cached: bool) {
+    for problem in problems.iter_mut().filter(|_| is_cached) {
+        let is_missing = matches!(problem.invariant, Invariant::I1 | Invariant::I6);
+        if is_missing && problem.severity == Severity::Broken {
+            problem.severity = Severity::Degraded;
+            problem.what += ". It is a copy in a cache, so reads go to the source";
+        }
+    }
+}
+
 fn check_live_blob(blob: &BlobAudit, observed: &[ObservedFragment], problems: &mut Vec<Problem>) {
     if blob.has_aborted_outcome {
         problems.push(broken(

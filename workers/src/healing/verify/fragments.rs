@@ -246,6 +246,9 @@ impl Run<'_> {
         blob: BlobId,
         mut problems: Vec<Problem>,
     ) -> Result<(), VerifyError> {
+        let metadata = &self.verifier.metadata;
+        let is_cached = !metadata.cached_blobs(&[blob]).await?.is_empty();
+        blob_problems::excuse_loss(&mut problems, is_cached);
         if self.verifier.is_live {
             let mut debts = Vec::new();
             for pause in RECHECK_PAUSES {
@@ -259,6 +262,7 @@ impl Run<'_> {
                     )
                     .await;
                 problems = blob_problems::find_problems(&current, &observed);
+                blob_problems::excuse_loss(&mut problems, is_cached);
                 debts = record::new_debts(&current, &observed, &self.verifier.region);
                 let is_broken = problems
                     .iter()
