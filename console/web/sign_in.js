@@ -81,7 +81,9 @@ function providerChoices(submit, onerror) {
       : button(`Sign in with ${provider}`, () => goToProvider(provider).catch(onerror));
   api("GET", "providers", { query: { id: ownProvider } }).then((all) => {
     fill(box, all.map(offer), h("small.muted", "Or use an access key:")).hidden = all.length === 0;
-  }, (error) => ownProvider && onerror(error));
+  }, (error) => ownProvider && onerror(error)).then(() => {
+    if (document.activeElement === document.body) document.querySelector(".sign-in input")?.focus();
+  });
   return box;
 }
 
@@ -112,6 +114,5 @@ function askForKey(firstError) {
     );
     const title = h("h1.brand", h("img", { src: "icon.svg", alt: "" }), "Sign in to Holdfast");
     fill(document.body, h("main.sign-in", h("div.card.stack", title, problem, providerChoices(submit, onerror), form)));
-    form.elements.access_key.focus();
   });
 }

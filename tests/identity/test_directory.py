@@ -5,6 +5,7 @@ import contextlib
 import json
 import re
 import signal
+import socket
 import sqlite3
 import urllib.parse
 
@@ -27,6 +28,7 @@ from minio.credentials import LdapIdentityProvider
 from minio_lab import PROGRAMS, Minio
 from playwright.sync_api import expect, sync_playwright
 from test_later_denies import outcome, replicate
+from test_restored_access import Lab
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +100,7 @@ def test_the_command_names_what_is_wrong(store, ldap, connect, name, tmp_path):
         (f"{good} --user-filter '(mail=%s)'", "no person below the base matches"),
         (f"{good} --group typo=admin", "group typo is not in the directory"),
         (f"{good} --group {name}=admin", "Give its DN"),
-        (f"{good} --person somebody=typo", "cannot be found"),
+        (f"{good} --person somebody=typo", "policy/typo was not found"),
     ]:
         assert cause in refusal(store.admin, line)
     assert "no such directory" in refusal(store.admin, "iam ldap show")
@@ -143,14 +145,60 @@ def test_people_lose_what_the_directory_takes_from_them(store, ldap, connect, bu
     assert "None of your groups" in attempt(store, f"{bucket}-renamed", password_of(f"{bucket}-renamed"))[1]
     wait("the rule to be held back", lambda: outcome(store, bucket, "after") == "FAILED")
     assert "before" in store.keys(copy)
+    # It does not resume when the lost group has no policies any more. The probe's end shows that a check has run.
+    probe = ldap.add_person(f"{bucket}-probe")
+    for _ in range(2):
+        connect(f"--group {bucket}-viewers=read-only --person {bucket}-probe=read-only --person {bucket}-anna=admin", ldap.plain_url)
+        key = sign_in(store, f"{bucket}-probe")
+        ldap.disable(probe)
+        after_check(store, "a check", lambda key=key: not works(store, key))
+        ldap.change(probe, "delete", "pwdAccountLockedTime")
+    assert outcome(store, bucket, "later") == "FAILED"
+    connect(f"--group {bucket}-authors=admin")
     store.s3.delete_bucket_replication(Bucket=bucket)
 
     # The same command again does not pass the policy on to a new group of the old name.
-    ldap.add_group(f"{bucket}-editors", people["removed"])
-    assert "was renamed or deleted" in connect(f"--group {bucket}-editors=admin")
+    ldap.tool("ldapmodrdn", "-r", f"cn={bucket}-authors,ou=groups,{BASE}", f"cn={bucket}-writers")
+    ldap.add_group(f"{bucket}-authors", people["removed"])
+    assert "was renamed or deleted" in connect(f"--group {bucket}-authors=admin")
     assert attempt(store, f"{bucket}-removed", password_of(f"{bucket}-removed"))[0] == 403
+    assert f"({bucket}-anna)" in store.admin("iam session list")
     store.admin("iam ldap delete")
     assert not works(store, keys["renamed"])
+
+
+def test_joining_many_groups_does_not_preserve_the_old_ones(store, ldap, connect, name):
+    group = ldap.add_group(name, ann := ldap.add_person(name))
+    connect(f"--group {name}=admin")
+    key = sign_in(store, name)
+    # OpenLDAP returns 500 entries by default.
+    ldap.tool("ldapadd", text="\n".join(f"dn: cn={name}-{it},ou=groups,{BASE}\nobjectClass: groupOfNames\nmember: {ann}\n" for it in range(501)))
+    ldap.change(group, "delete", "member", ann)
+    after_check(store, "the session to end", lambda: not works(store, key))
+    assert "too many groups" in attempt(store, name, password_of(name))[1]
+
+
+def test_a_restore_revives_no_directory_and_no_group(ldap, name):
+    for it in ["stays", "leaves"]:
+        ldap.add_group(f"{name}-{it}", ldap.add_person(f"{name}-{it}"))
+    with Lab("sqlite") as store:
+        command = f"iam ldap set {ldap.url} {ldap.options(store.folder)} --group {name}-stays=admin"
+
+        def sign_ins():
+            return [attempt(store, f"{name}-{it}", password_of(f"{name}-{it}"))[0] for it in ["stays", "leaves"]]
+
+        store.admin(f"{command} --group {name}-leaves=admin")
+        store.backup()
+        # The backup's bind password no longer works.
+        with ldap.bind_password(store.folder, "rotated"):
+            store.admin(f"{command} --group {name}-leaves=admin")
+            store.restore()
+            assert sign_ins() == [200, 200]
+        store.admin(command)
+        store.restore()
+        assert sign_ins() == [200, 403]
+        store.admin("iam ldap delete")
+        assert store.restore() == ["directory ldap stays deleted"] and sign_ins() == [400, 400]
 
 
 def test_guessing_reveals_nothing_and_is_throttled(store, ldap, connect, name):
@@ -162,10 +210,13 @@ def test_guessing_reveals_nothing_and_is_throttled(store, ldap, connect, name):
         assert {it[0] for it in pool.map(lambda _: attempt(store, name.upper(), right), range(24))} == {200}
     guesses = [(name, "wrong"), (name, ""), ("unknown", right), (f"{name[:-1]}*", right), (f"{name})(uid=*", right), (f"{name}-off", password_of(f"{name}-off"))]
     assert {attempt(store, *it) for it in guesses} == {(403, "The name or the password is wrong, or the account is disabled.")}
+    assert attempt(store, f"ｔ{name[1:]}", right)[0] == 200
     assert "only over HTTPS" in attempt(store, name, right, {"X-Forwarded-For": "192.0.2.1"})[1]
     sign_in(store, name)
     assert [attempt(store, name.upper(), "wrong")[0] for _ in range(9)] == [403] * 8 + [429]
     assert attempt(store, name, right)[0] == 429
+    # The directory takes this for the same name. A 429 would reveal that.
+    assert [attempt(store, f"ｔ{name[1:]}", it)[0] for it in ["wrong", right]] == [403, 403]
 
     written = [audit_text(store).encode(), store.admin("export").encode(), store.admin("--json iam ldap show").encode(), (store.folder / "serve.log").read_bytes(),
                *(it.read_bytes() for it in store.folder.glob("data/metadata/holdfast.db*"))]
@@ -207,6 +258,20 @@ def test_an_outage_revokes_nothing_and_a_second_server_takes_over(store, ldap, c
     wait("the finding to end", lambda: store.admin("worker run directory") and "identity-provider-failing" not in status(store))
 
 
+def test_sign_ins_do_not_all_wait_for_a_server_that_hangs(store, ldap, connect, name):
+    ldap.add_group(name, ldap.add_person(name))
+    address = "127.0.0.1", free_port()
+    connect(f"--group {name}=admin", f"127.0.0.1:{address[1]},{ldap.url}")
+    with socket.create_server(address) as hanging, contextlib.ExitStack() as connections:
+        for _ in range(30):
+            sign_in(store, name)
+        hanging.setblocking(False)
+        # Health checks connect too.
+        with pytest.raises(BlockingIOError):
+            for _ in range(20):
+                connections.enter_context(hanging.accept()[0])
+
+
 @pytest.fixture
 def own_store():
     with Serve() as store:
@@ -243,17 +308,13 @@ def test_a_cluster_file_grants_the_directory_to_an_account(own_store, ldap, name
     assert client(store, "sts", key).get_caller_identity()["Account"] == shown["arn"].split(":")[4]
     assert f'groups = {{ {name} = ["admin"] }}' in store.admin("export")
 
-    ldap.change(ldap.bind_dn, "replace", "userPassword", "rotated")
-    try:
-        (store.folder / "bind-password").write_text("rotated\n")
+    with ldap.bind_password(store.folder, "rotated"):
         output = store.admin("apply ldap.toml")
         assert "set LDAP directory" in output and "rotated" not in output
         former_key = master_key_of_password(store)
         store.admin("master-key rotate")
         wait("the new master key", lambda: store.admin("worker run rewrap") and master_key_of_password(store) != former_key)
         sign_in(store, f"{shown['id']}/{name}", password_of(name))
-    finally:
-        ldap.change(ldap.bind_dn, "replace", "userPassword", BIND_PASSWORD)
     (store.folder / "ldap.toml").write_text(text.partition("[[ldap]]")[0])
     store.admin("apply ldap.toml --prune --yes")
     assert not works(store, key)
@@ -269,6 +330,7 @@ def test_a_person_signs_in_with_a_browser_and_loses_keys_and_links(store, ldap, 
                      "Policies of groups": f"{bucket}=read-write", "CA certificates": (ldap.folder / "tls.crt").read_text()})
         expect(tab.main).to_contain_text(ldap.bind_dn)
         tab.click("Sign out")
+        expect(tab.page.get_by_label("Name", exact=True)).to_be_focused()
         for password, text in [("wrong", "The name or the password is wrong"), (password_of(bucket), "Sign out")]:
             tab.page.get_by_label("Name", exact=True).fill(bucket)
             tab.page.get_by_label("Password", exact=True).fill(password)
@@ -277,9 +339,10 @@ def test_a_person_signs_in_with_a_browser_and_loses_keys_and_links(store, ldap, 
         expect(tab.page.locator(".who")).to_contain_text(bucket)
         created = json.loads(tab.api("POST", "keys", {"description": "rclone"})[1])
         key = created["access_key"], created["secret_key"], created["session_token"]
-        shares = [{"key": "a"}, {"key": "", "kind": "folder"}]
+        shares = [{"key": "a"}, {"key": "", "kind": "folder"}, {"key": "in/", "kind": "upload", "max_bytes": 1000}]
         links = [json.loads(tab.api("POST", "shares", {"bucket": bucket, "seconds": 86_400, **it})[1])["url"] for it in shares]
-        assert may_write(store, key, bucket) and [fetch(it)[0] for it in links] == [200, 200]
+        links.append(client(store, "s3", key).generate_presigned_url("get_object", {"Bucket": bucket, "Key": "a"}))
+        assert may_write(store, key, bucket) and [fetch(it)[0] for it in links] == [200] * 4
 
         ldap.disable(ann)
         after_check(store, "the sign-in to end", lambda: tab.api("GET", "session")[0] == 401)

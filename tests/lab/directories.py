@@ -1,6 +1,7 @@
 """Real directory servers with TLS, from unpacked Debian packages: OpenLDAP, and Samba as an Active Directory controller."""
 
 import base64
+import contextlib
 import os
 import pathlib
 import random
@@ -9,6 +10,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from typing import Self
 
 from .host import ROOT, free_port, self_signed, wait
@@ -157,6 +159,17 @@ class OpenLdap(Directory):
     def start(self) -> None:
         command = [str(ROOT / "target/slapd/usr/sbin/slapd"), "-d", "0", "-f", f"{self.folder}/slapd.conf", "-h", f"{self.url} {self.plain_url}"]
         self.launch(command, SLAPD_ENVIRONMENT, self.port)
+
+    @contextlib.contextmanager
+    def bind_password(self, folder: pathlib.Path, password: str) -> Iterator[None]:
+        """Changes the bind password for a while, in the directory and in the file of `options`."""
+        self.change(self.bind_dn, "replace", "userPassword", password)
+        (folder / "bind-password").write_text(f"{password}\n")
+        try:
+            yield
+        finally:
+            self.change(self.bind_dn, "replace", "userPassword", BIND_PASSWORD)
+            self.options(folder)
 
     def add_person(self, name: str) -> str:
         return self.add(f"uid={name},ou=people,{BASE}", "objectClass: inetOrgPerson", "cn: A person", "sn: Person", f"userPassword: {password_of(name)}")

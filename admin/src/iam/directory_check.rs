@@ -34,7 +34,9 @@ impl Worker for DirectoryCheck {
         match self.issuers.check_directories(&self.metadata).await {
             Ok(()) => Ok(Progress::Idle),
             Err(IamError::Metadata(error)) => Err(error.into()),
-            Err(error) => Err(WorkError::Waiting(format!("can't check a person: {error}"))),
+            Err(error) => Err(WorkError::Waiting(format!(
+                "can't check the directory's people: {error}"
+            ))),
         }
     }
 

@@ -4,7 +4,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::iam::sessions::{RevokeRequest, RevokedView, SessionView, SessionsView};
 use holdfast_iam::{ListedSession, PageRequest, SessionSelector};
 use holdfast_metadata::identity::console::RecordKind;
-use holdfast_metadata::identity::{SessionRecord, SessionSource};
+use holdfast_metadata::identity::{SessionRecord, SessionRights, SessionSource};
 
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
@@ -29,6 +29,7 @@ fn session_view(listed: ListedSession) -> SessionView {
         source_key: Some(credential.access_key),
         provider: None,
         subject: None,
+        name: None,
         created_ms: credential.created_ms,
         expires_ms: credential.expires_ms,
     }
@@ -52,6 +53,10 @@ fn temporary_session_view(record: SessionRecord) -> SessionView {
         source_key,
         provider,
         subject,
+        name: match record.rights {
+            SessionRights::Groups { name, .. } => Some(name),
+            _ => None,
+        },
         created_ms: record.created_ms,
         expires_ms: record.expires_ms,
     }

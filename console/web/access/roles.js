@@ -59,7 +59,10 @@ export function sessionsCard({ role, after }) {
     const columns = [
       [
         "Acts as",
-        (it) => [name(it.arn.split(":").slice(5).join(":")), h("div", h("small.muted", it.access_key))],
+        (it) => [
+          name(it.arn.split(":").slice(5).join(":") + (it.name ? ` (${it.name})` : "")),
+          h("div", h("small.muted", it.access_key)),
+        ],
         "main",
       ],
       ["Kind", (it) => it.kind ?? "temporary key", "wide"],

@@ -1,7 +1,8 @@
 //! Compares everybody who has a session or has saved a rule with the directory.
 //!
-//! Only a complete answer from a working server takes rights away. An error, a timeout or a
-//! truncated result changes nothing.
+//! Only the answer of a working server takes rights away: an error or a timeout changes nothing. A
+//! person with more groups than the server returns counts as one without groups. Otherwise joining
+//! many groups would preserve the old ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,8 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::{ChangedAuthor, DirectoryPerson, OidcProvider};
 use holdfast_metadata::links::Person;
 
-use super::CONCURRENT_LOOKUPS;
-use crate::error::{IamError, Result};
+use super::{CONCURRENT_LOOKUPS, DirectoryError};
+use crate::error::Result;
 use crate::oidc::Issuers;
 
 impl Issuers {
@@ -20,43 +21,29 @@ impl Issuers {
     /// [`Self::failures`].
     ///
     /// # Errors
-    /// If the metadata fails, or a single person can't be looked up. The others are still checked.
+    /// If the metadata or a lookup fails. The other people are still checked, unless it timed out.
     #[boxed]
     pub async fn check_directories(&self, metadata: &Metadata) -> Result<()> {
         let directories = metadata.directories().await?;
-        let checks = Vec::from_iter(directories.iter().map(|it| self.check(it, metadata)));
-        join_all(checks).await.into_iter().collect()
-    }
-
-    async fn check(&self, provider: &OidcProvider, metadata: &Metadata) -> Result<()> {
-        let (_, checked) = join(
-            self.test(provider, metadata),
-            check_people(provider, metadata),
-        )
-        .await;
-        match checked {
-            Ok(failed_lookup) => failed_lookup.map_or(Ok(()), |error| Err(error.into())),
-            Err(IamError::Directory(error)) => {
-                self.record_failure(provider, &error);
-                Ok(())
-            }
-            Err(error) => Err(error),
-        }
+        let checks = directories
+            .iter()
+            .map(|it| join(self.test(it, metadata), check_people(it, metadata)));
+        let results = join_all(Vec::from_iter(checks)).await;
+        results.into_iter().try_for_each(|it| it.1)
     }
 }
 
-/// Returns the error of a person who could not be looked up, if there is one.
-async fn check_people(
-    provider: &OidcProvider,
-    metadata: &Metadata,
-) -> Result<Option<super::DirectoryError>> {
+async fn check_people(provider: &OidcProvider, metadata: &Metadata) -> Result<()> {
+    // The test of the servers reports an outage.
+    let Ok(server) = super::open(provider, metadata, None).await else {
+        return Ok(());
+    };
     let signed_in = BTreeSet::from_iter(metadata.signed_in_subjects(&provider.id).await?);
     let authors = metadata.authors_of_provider(&provider.id).await?;
     let mut subjects = signed_in.clone();
     subjects.extend(authors.iter().map(|it| it.subject.clone()));
     let subjects = Vec::from_iter(subjects);
     let (mut authors_now, mut failed_lookup) = (BTreeMap::new(), None);
-    let server = super::open(provider, metadata).await?;
     server.run(server.check_shows_people()).await?;
     for batch in subjects.chunks(CONCURRENT_LOOKUPS) {
         let lookups = Vec::from_iter(batch.iter().map(|it| server.person(it, metadata.now_ms())));
@@ -65,6 +52,13 @@ async fn check_people(
         for (subject, result) in batch.iter().zip(results) {
             let person = match result {
                 Ok(person) => person.filter(|it| it.has_policies(provider)),
+                Err(DirectoryError::TooManyEntries(cause)) => {
+                    tracing::warn!(
+                        subject,
+                        "a person of the directory is in too many groups: {cause}"
+                    );
+                    None
+                }
                 Err(error) => {
                     failed_lookup = Some(error);
                     continue;
@@ -84,15 +78,19 @@ async fn check_people(
     let before = metadata.changed_authors(&provider.id).await?;
     let mut changed = Vec::new();
     for author in &authors {
+        let earlier = before.iter().find(|it| it.saved == *author);
+        // A rule that is held back must not resume because the lost group has lost its policies.
+        let is_held_back = earlier.is_some_and(|it| it.groups.is_none());
+        let is_needed = |group: &str| is_held_back || provider.settings.groups.contains_key(group);
         changed.extend(match authors_now.get(&author.subject) {
-            Some(person) => change_of(author, person.as_ref(), &provider.settings.groups),
-            None => before.iter().find(|it| it.saved == *author).cloned(),
+            Some(person) => change_of(author, person.as_ref(), is_needed),
+            None => earlier.cloned(),
         });
     }
     if changed != before {
         metadata.put_changed_authors(&provider.id, changed).await?;
     }
-    Ok(failed_lookup)
+    failed_lookup.map_or(Ok(()), |error| Err(error.into()))
 }
 
 async fn update_sessions(
@@ -114,14 +112,14 @@ async fn update_sessions(
 }
 
 /// Compares a rule's author with the directory. The rule was authorized with the policies of all
-/// the author's groups, so the loss of any group in `mapped` holds it back.
+/// the author's groups, so the loss of a needed group holds it back.
 fn change_of(
     saved: &Person,
     now: Option<&DirectoryPerson>,
-    mapped: &BTreeMap<String, Vec<String>>,
+    is_needed: impl Fn(&str) -> bool,
 ) -> Option<ChangedAuthor> {
     let groups = now.map(DirectoryPerson::group_ids).filter(|groups| {
-        let mut needed = saved.groups.iter().filter(|it| mapped.contains_key(*it));
+        let mut needed = saved.groups.iter().filter(|it| is_needed(it));
         needed.all(|it| groups.contains(it))
     });
     (groups.as_ref() != Some(&saved.groups)).then(|| ChangedAuthor {
@@ -146,14 +144,13 @@ mod tests {
 
     #[test]
     fn only_the_loss_of_a_group_with_policies_holds_a_rule_back() {
-        let mapped = BTreeMap::from([("editors".to_owned(), Vec::new())]);
         let saved = Person {
             provider_id: String::new(),
             subject: "ann".to_owned(),
             groups: ann(&["choir", "editors"]).group_ids(),
         };
         let change = |now: Option<DirectoryPerson>| {
-            change_of(&saved, now.as_ref(), &mapped).map(|it| it.groups)
+            change_of(&saved, now.as_ref(), |it| it == "editors").map(|it| it.groups)
         };
         assert_eq!(change(Some(ann(&["choir", "editors"]))), None);
         let moved = ann(&["editors", "interns"]);

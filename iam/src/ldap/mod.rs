@@ -34,12 +34,18 @@ const CONCURRENT_LOOKUPS: usize = 16;
 
 /// Why a directory can't be used. It names servers, so it is only for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct DirectoryError(String);
+pub enum DirectoryError {
+    /// A server can't be reached, or a request to it failed.
+    #[error("{0}")]
+    Failed(String),
+    /// A working server has more matching entries than it returns, or than a session can store.
+    #[error("{0}")]
+    TooManyEntries(String),
+}
 
 impl DirectoryError {
     fn join(errors: &[Self]) -> Self {
-        Self(Vec::from_iter(errors.iter().map(|it| it.0.as_str())).join("; "))
+        Self::Failed(Vec::from_iter(errors.iter().map(Self::to_string)).join("; "))
     }
 }
 
@@ -52,16 +58,17 @@ fn access<'a>(
 ) -> Result<(&'a LdapSettings, BindPassword)> {
     let settings = provider.directory.as_ref().map(|it| &it.settings);
     settings.zip(metadata.bind_password(provider)).ok_or_else(|| {
-        DirectoryError(
+        DirectoryError::Failed(
             "the bind password can't be decrypted. Give this process the master key, or set the password again"
                 .to_owned(),
         )
     })
 }
 
-async fn open(provider: &OidcProvider, metadata: &Metadata) -> Result<Server> {
+/// Opens the first server that works, beginning with the address `first`.
+async fn open(provider: &OidcProvider, metadata: &Metadata, first: Option<&str>) -> Result<Server> {
     let (settings, password) = access(provider, metadata)?;
-    Server::open_any(settings, &password).await
+    Server::open_any(settings, &password, first).await
 }
 
 /// Fails if any server of the directory can't be used.

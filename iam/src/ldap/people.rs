@@ -6,9 +6,9 @@ use holdfast_metadata::identity::DirectoryPerson;
 use ldap3::Scope;
 use uuid::Uuid;
 
-use super::Result;
 use super::entry::{Entry, fill, id_filter, name_tests};
 use super::server::{ANY_ENTRY, INVALID_DN, NO_SUCH_OBJECT, REFERRAL, SUCCESS, Server};
+use super::{DirectoryError, Result};
 
 const ACTIVE_DIRECTORY_PEOPLE: &str =
     "(&(objectCategory=person)(objectClass=user)(|(sAMAccountName=%s)(userPrincipalName=%s)))";
@@ -34,19 +34,21 @@ pub(super) enum Kind {
 
 impl Server {
     /// Returns the person with this name and password. Returns `None` if the name is unknown or
-    /// ambiguous, the person is disabled, or the password is wrong.
+    /// ambiguous, the person is disabled, `may_try` refuses their id, or the password is wrong.
     pub(super) async fn authenticate(
         &self,
         name: &str,
         password: &str,
         now_ms: u64,
+        may_try: impl FnOnce(&str) -> bool,
     ) -> Result<Option<DirectoryPerson>> {
         // A server takes a bind with an empty password for an anonymous one, and accepts it.
         if password.is_empty() {
             return Ok(None);
         }
         let filter = fill(self.user_filter(), name, "");
-        let Some(entry) = self.enabled_entry(&filter, now_ms).await? else {
+        let found = self.enabled_entry(&filter, now_ms).await?;
+        let Some(entry) = found.filter(|it| it.id().is_some_and(|id| may_try(&id))) else {
             // Bind anyway, so that the refusal takes as many round trips as a wrong password.
             let (nobody, base) = (Uuid::new_v4().to_string(), &self.settings.bases[0]);
             self.bind(&format!("cn={nobody},{base}"), &nobody).await?;
@@ -140,10 +142,8 @@ impl Server {
                 }
             }
             if groups.len() > MAX_GROUPS {
-                let dn = &entry.dn;
-                return Err(self.failure(format!(
-                    "{dn} is in more than {MAX_GROUPS} groups. Narrow the group base"
-                )));
+                let cause = format!("the limit is {MAX_GROUPS} groups");
+                return Err(DirectoryError::TooManyEntries(cause));
             }
         }
         Ok(DirectoryPerson {

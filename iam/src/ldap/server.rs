@@ -47,7 +47,7 @@ pub(super) const INVALID_DN: u32 = 34;
 
 pub(super) struct Server {
     ldap: Ldap,
-    address: String,
+    pub(super) address: String,
     password: BindPassword,
     pub(super) settings: LdapSettings,
     pub(super) is_active_directory: bool,
@@ -107,9 +107,15 @@ async fn connect(url: &Url, ca: Option<&str>) -> Result<Ldap, String> {
 }
 
 impl Server {
-    /// Opens the first server that works.
-    pub(super) async fn open_any(settings: &LdapSettings, password: &BindPassword) -> Result<Self> {
-        let (mut addresses, mut opening) = (settings.servers.iter(), FuturesUnordered::new());
+    /// Opens the first server that works, beginning with the address `first`.
+    pub(super) async fn open_any(
+        settings: &LdapSettings,
+        password: &BindPassword,
+        first: Option<&str>,
+    ) -> Result<Self> {
+        let mut addresses = Vec::from_iter(&settings.servers);
+        addresses.sort_by_key(|it| Some(it.as_str()) != first);
+        let (mut addresses, mut opening) = (addresses.into_iter(), FuturesUnordered::new());
         let mut errors = Vec::new();
         loop {
             if let Some(address) = addresses.next() {
@@ -180,7 +186,7 @@ impl Server {
     /// deleted.
     pub(super) async fn check_shows_people(&self) -> Result<()> {
         let filter = match self.is_active_directory {
-            true => "(objectCategory=person)",
+            true => "(&(objectCategory=person)(userAccountControl=*))",
             false => "(|(objectClass=person)(uid=*))",
         };
         self.any_entry(filter).await.map(drop)
@@ -249,6 +255,10 @@ impl Server {
             NO_SUCH_OBJECT | INVALID_DN | REFERRAL => Err(self.failure(format!(
                 "the base `{base}` does not exist there, or the bind account may not read it: {result}"
             ))),
+            SIZE_LIMIT_EXCEEDED => Err(DirectoryError::TooManyEntries(format!(
+                "server {} limits the size of a search below `{base}`",
+                self.address
+            ))),
             _ => Err(self.failure(format!("a search below `{base}` failed: {result}"))),
         }
     }
@@ -290,7 +300,7 @@ impl Server {
 fn failure(address: &str, cause: impl Display) -> DirectoryError {
     // The cause can quote the server's response.
     let cause = cause.to_string().replace(char::is_control, " ");
-    DirectoryError(format!("server {address}: {cause:.500}"))
+    DirectoryError::Failed(format!("server {address}: {cause:.500}"))
 }
 
 async fn within<T>(

@@ -113,30 +113,22 @@ impl Session {
             ..settings.clone()
         };
         directory.settings.key_lifetime_seconds = settings.key_lifetime_seconds;
-        let is_same_connection = directory.settings == connection
-            && old
-                .as_ref()
-                .and_then(|it| self.metadata().bind_password(it))
-                .as_ref()
-                == Some(&bind_password);
+        let stored_password = old
+            .as_ref()
+            .and_then(|it| self.metadata().bind_password(it));
+        let is_same =
+            directory.settings == connection && stored_password.as_ref() == Some(&bind_password);
         directory.settings = connection;
 
         let (server, errors) = Server::open_each(&directory.settings, &bind_password).await;
         let holders = holders(settings);
         let found = match server {
             Some(server) => server.run(look_up(&server, &holders)).await,
-            None if is_same_connection
-                && holders
-                    .iter()
-                    .all(|it| directory.ids.contains_key(&it.label)) =>
-            {
-                Ok(Vec::from_iter(
-                    holders
-                        .iter()
-                        .map(|it| vec![directory.ids[&it.label].clone()]),
-                ))
+            None => {
+                let known_id = |it: &Holder<'_>| Some(vec![directory.ids.get(&it.label)?.clone()]);
+                let known: Option<Vec<_>> = holders.iter().map(known_id).collect();
+                (known.filter(|_| is_same)).ok_or_else(|| DirectoryError::join(&errors))
             }
-            None => Err(DirectoryError::join(&errors)),
         };
         let found =
             found.map_err(|error| invalid(format!("The directory can't be used: {error}")))?;

@@ -1,12 +1,13 @@
 //! Exchanges a person's name and password for a session, for the console and for STS.
 
 use std::collections::HashMap;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_identity::{AccountId, Identity};
 use holdfast_macros::boxed;
+use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::{
     DirectoryPerson, OidcProvider, SessionAttributes, SessionRights,
 };
@@ -14,6 +15,7 @@ use holdfast_model::oidc::MAX_KEY_LIFETIME_SECONDS;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::server::Server;
 use super::{DirectoryError, PROVIDER_NAME};
 use crate::error::{IamError, Result};
 use crate::providers::PROVIDER_ID_PREFIX;
@@ -24,6 +26,8 @@ use crate::{Connection, Iam, SignInLimit, TemporaryCredentials};
 /// counts as a failure, so this must stay below the limit of failures for one name.
 const CONCURRENT_SIGN_INS: usize = 6;
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(20);
+/// For this long, sign-ins begin with the server that worked, so that few wait for one that hangs.
+const SERVER_CHOICE_LIFETIME: Duration = Duration::from_secs(30);
 /// Maximum length of a name and of a password.
 const MAX_TEXT_BYTES: usize = 1024;
 /// A session may last this long even if the key lifetime is shorter, as one of the console does.
@@ -44,22 +48,54 @@ pub struct PasswordSignIn<'a> {
     pub random: Option<&'a str>,
 }
 
-/// The limits on a process's sign-ins.
+/// The state of a process's sign-ins.
 #[derive(Default)]
 pub(crate) struct SignIns {
-    failures: SignInLimit,
-    /// Each account has its own slots, so that a slow directory delays no other.
-    slots: Mutex<HashMap<AccountId, Arc<Semaphore>>>,
+    /// Failures by the name as it was typed. Known and unknown names are treated alike.
+    by_name: SignInLimit,
+    /// Failures by the person's id, because a directory accepts many spellings of a name. This limit
+    /// looks like a wrong password, or it would reveal which names exist.
+    by_person: SignInLimit,
+    /// Each account has its own queue, so that a slow directory delays no other.
+    queues: Mutex<HashMap<AccountId, Arc<Queue>>>,
 }
 
-impl SignIns {
-    fn slots_of(&self, account: AccountId) -> Arc<Semaphore> {
-        let new = || Arc::new(Semaphore::new(CONCURRENT_SIGN_INS));
-        Arc::clone(self.slots.lock().entry(account).or_insert_with(new))
+struct Queue {
+    slots: Semaphore,
+    /// The address of the server to try first, and when it was chosen.
+    chosen: Mutex<Option<(String, Instant)>>,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self {
+            slots: Semaphore::new(CONCURRENT_SIGN_INS),
+            chosen: Mutex::default(),
+        }
+    }
+}
+
+impl Queue {
+    async fn open(&self, provider: &OidcProvider, metadata: &Metadata) -> super::Result<Server> {
+        let chosen = self.chosen.lock().clone();
+        let first = chosen
+            .filter(|it| it.1.elapsed() < SERVER_CHOICE_LIFETIME)
+            .map(|it| it.0);
+        let server = super::open(provider, metadata, first.as_deref()).await?;
+        if first.as_ref() != Some(&server.address) {
+            *self.chosen.lock() = Some((server.address.clone(), Instant::now()));
+        }
+        Ok(server)
     }
 }
 
 impl Connection {
+    /// Returns the client's address, or that of the untrusted proxy in front of it.
+    fn peer(&self) -> IpAddr {
+        let proxy = self.unknown_client.map(|it| it.proxy);
+        (self.source.or(proxy)).unwrap_or(Ipv6Addr::UNSPECIFIED.into())
+    }
+
     /// Refuses a password that has crossed a network without TLS, so that no client relies on that.
     pub(super) fn check_is_private(&self) -> Result<()> {
         if self.is_secure
@@ -100,7 +136,6 @@ impl Iam {
         let person = self
             .verify_password(&provider, name, request.password, connection)
             .await?;
-        connection.trail.web_identity(&provider.name, &person.id);
         if !person.has_policies(&provider) {
             return Err(IamError::AccessDenied(
                 "None of your groups has rights here. Ask an administrator.".to_owned(),
@@ -162,25 +197,40 @@ impl Iam {
         if name.is_empty() || name.len().max(password.len()) > MAX_TEXT_BYTES {
             return Err(IamError::WrongPassword);
         }
-        let slots = self.sign_ins.slots_of(provider.account);
-        let Ok(_slot) = tokio::time::timeout(MAX_QUEUE_TIME, slots.acquire()).await else {
-            return Err(DirectoryError("too many sign-ins are waiting".to_owned()).into());
+        let SignIns {
+            by_name,
+            by_person,
+            queues,
+        } = &*self.sign_ins;
+        let queue = Arc::clone(queues.lock().entry(provider.account).or_default());
+        let Ok(_slot) = tokio::time::timeout(MAX_QUEUE_TIME, queue.slots.acquire()).await else {
+            return Err(DirectoryError::Failed("too many sign-ins are waiting".to_owned()).into());
         };
-        let (failures, address) = (
-            &self.sign_ins.failures,
-            connection.source.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
-        );
+        let address = connection.peer();
         let attempt =
-            failures.begin(address, &format!("{} {}", provider.id, name.to_lowercase()))?;
-        let verified = match super::open(provider, &self.metadata).await {
-            Ok(server) => {
-                let person = server.authenticate(name, password, self.clock.now_ms());
-                server.run(person).await
-            }
-            Err(error) => Err(error),
+            by_name.begin(address, &format!("{} {}", provider.id, name.to_lowercase()))?;
+        let mut person_attempt = None;
+        let may_try = |id: &str| {
+            connection.trail.web_identity(&provider.name, id);
+            person_attempt = by_person.begin(address, id).ok();
+            person_attempt.is_some()
         };
+        let verified = async {
+            let server = queue.open(provider, &self.metadata).await?;
+            let person = server.authenticate(name, password, self.clock.now_ms(), may_try);
+            server.run(person).await
+        };
+        let verified = verified.await;
         if !matches!(verified, Ok(None)) {
-            failures.refund(&attempt);
+            by_name.refund(&attempt);
+            person_attempt.inspect(|it| by_person.refund(it));
+        }
+        if let Err(DirectoryError::TooManyEntries(cause)) = &verified {
+            tracing::warn!("a person of the directory is in too many groups: {cause}");
+            return Err(IamError::AccessDenied(
+                "You are in too many groups. Ask an administrator to narrow the group base, or to raise the directory's size limit."
+                    .to_owned(),
+            ));
         }
         verified
             .inspect_err(|error| self.issuers.record_failure(provider, error))?

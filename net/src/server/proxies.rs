@@ -128,7 +128,8 @@ fn names_another_client(hops: &[forwarded::Hop], client: Peer) -> bool {
 /// must not be used to grant any right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnknownClient {
-    proxy: IpAddr,
+    /// The proxy's address.
+    pub proxy: IpAddr,
 }
 
 impl UnknownClient {

@@ -39,6 +39,8 @@ pub struct SessionView {
     pub provider: Option<String>,
     /// The claim `sub` of that token.
     pub subject: Option<String>,
+    /// The name of the signed-in person that it acts as.
+    pub name: Option<String>,
     /// When it was created.
     pub created_ms: u64,
     /// When it expires.

@@ -323,7 +323,13 @@ impl Admin {
     ) -> anyhow::Result<EntitiesView> {
         let list = api::ListIamEntities::new(kind).account(account);
         let page = |after| list.clone().after(after).request();
-        let entities = self.all_pages(page, |it| (it.entities, it.next)).await?;
+        // During an upgrade, the server may be of a release without directories.
+        let is_unknown =
+            kind == EntityKind::Ldap && self.client.send(page(None)).await?.is_not_found();
+        let entities = match is_unknown {
+            true => Vec::new(),
+            false => self.all_pages(page, |it| (it.entities, it.next)).await?,
+        };
         Ok(EntitiesView {
             entities,
             next: None,

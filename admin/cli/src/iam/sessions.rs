@@ -96,7 +96,11 @@ fn table(view: &SessionsView) -> String {
         let name = it.arn.splitn(6, ':').last().unwrap_or_default();
         table.add_row([
             it.access_key.clone(),
-            printable(name),
+            printable(
+                &it.name
+                    .as_ref()
+                    .map_or(name.to_owned(), |person| format!("{name} ({person})")),
+            ),
             printable(&source),
             minute(it.created_ms),
             minute(it.expires_ms),

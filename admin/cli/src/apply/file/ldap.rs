@@ -9,9 +9,8 @@ use holdfast_model::ldap::{BindPassword, DIRECTORY_NAME, LdapSettings};
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{ClusterFile, invalid_at, links};
+use super::{ClusterFile, links};
 use crate::iam::document::read_password;
-use crate::text::invalid::Invalid;
 
 /// `[[ldap]]`. The entry replaces all settings of the directory.
 #[derive(Debug, Clone, Deserialize)]
@@ -69,20 +68,6 @@ impl ClusterFile {
         for entry in &mut self.ldap {
             entry.name = Spanned::new(entry.servers.span(), DIRECTORY_NAME.to_owned());
         }
-    }
-
-    pub(super) fn check_directories(&self, text: &str) -> Result<(), Invalid> {
-        for entry in &self.ldap {
-            let reason = if entry.servers.get_ref().is_empty() || entry.bases.is_empty() {
-                "`servers` and `bases` must not be empty"
-            } else if entry.bind_password_file.is_some() && entry.bind_dn.is_none() {
-                "`bind_password_file` needs `bind_dn`"
-            } else {
-                continue;
-            };
-            return Err(invalid_at(text, &entry.name, reason.to_owned()));
-        }
-        Ok(())
     }
 
     /// Reads the files that the entries refer to, relative to `folder`.

@@ -141,7 +141,6 @@ impl ProviderEntry {
 
 impl ClusterFile {
     pub(super) fn check_roles(&self, text: &str) -> Result<(), Invalid> {
-        self.check_directories(text)?;
         for role in &self.role {
             role.check()
                 .map_err(|reason| invalid_at(text, &role.name, reason))?;

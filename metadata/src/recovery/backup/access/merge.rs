@@ -287,8 +287,9 @@ impl Merge<'_> {
                     !lacks_deny && (*arns != json!([]) || old["groups"][group] == *arns)
                 });
             }
+            // A directory's later servers and bind password are the ones that work.
             let directory = self.grants.rows(ENTITIES)[&id].json("detail")["directory"].clone();
-            if settings != *old || directory["settings"] != detail["directory"]["settings"] {
+            if settings != *old || directory != detail["directory"] {
                 let change = match lacks_deny {
                     true => "has no groups, because one got a policy with a Deny: map them again",
                     false => "keeps its later settings, without later audiences and groups",
@@ -644,7 +645,11 @@ fn entity_name(state: &AccessState, id: &Cell) -> String {
         .unwrap_or_default();
     let detail = entity.json("detail");
     let name = detail["name"].as_str().unwrap_or("?");
-    format!("{} {name}{}", entity.text("kind"), account_suffix(&entity))
+    let kind = match detail["directory"].is_null() {
+        true => entity.text("kind"),
+        false => "directory",
+    };
+    format!("{kind} {name}{}", account_suffix(&entity))
 }
 
 fn key_name(state: &AccessState, key: &Row) -> String {
