@@ -386,6 +386,10 @@ fn waiting(delivery: &WebhookStatus, webhook: &WebhookView) -> String {
             delivery.backlog,
             age(oldest_ms)
         ),
+        // No delivery counts the backlog, which is growing all the same.
+        None if webhook.delivery.is_none() || delivery.failing_since_ms.is_some() => {
+            format!("{}{more}{left}", delivery.backlog)
+        }
         None => format!("{}{more}", delivery.backlog),
     }
 }

@@ -51,24 +51,30 @@ impl WebhookBacklog {
 /// Returns the backlog of each webhook that has one.
 #[query]
 pub async fn webhook_backlogs(tx: &mut Tx<'_>) -> Result<Vec<WebhookBacklog>> {
-    macro_rules! of_oldest {
-        ($column:literal) => {
+    // Each lookup begins at the reader's cursor, so that PostgreSQL never scans the trimmed rows.
+    macro_rules! of_unread {
+        ($column:literal, $order:literal) => {
             concat!(
                 "(SELECT ",
                 $column,
                 " FROM changes WHERE (changes.transaction_id, changes.change_number) > \
                  (reader.transaction_id, reader.change_number) \
-                 ORDER BY changes.transaction_id, changes.change_number LIMIT 1)"
+                 ORDER BY changes.transaction_id ",
+                $order,
+                ", changes.change_number ",
+                $order,
+                " LIMIT 1)"
             )
         };
     }
     let sql = concat!(
         "SELECT name, ",
-        of_oldest!("changes.at_ms"),
+        of_unread!("changes.at_ms", "ASC"),
         ", ",
-        of_oldest!("changes.change_number"),
-        ", (SELECT MAX(changes.change_number) FROM changes) \
-         FROM change_consumers AS reader WHERE name LIKE 'webhook/%' ORDER BY name"
+        of_unread!("changes.change_number", "ASC"),
+        ", ",
+        of_unread!("changes.change_number", "DESC"),
+        " FROM change_consumers AS reader WHERE name LIKE 'webhook/%' ORDER BY name"
     );
     let rows = tx.fetch(sql, values![]).await?;
     if rows.is_empty() {

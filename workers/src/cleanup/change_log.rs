@@ -51,9 +51,14 @@ impl LogTrimmer {
             self.bounds.rows = CHANGE_LOG_BOUNDS.rows;
             return Ok(());
         };
-        let limit = match self.configured_rows {
-            Some(rows) => rows,
-            None => default_limit(longest.changes, self.metadata.free_database_bytes().await),
+        let limit = if let Some(rows) = self.configured_rows {
+            rows
+        } else if let Some(free_bytes) = self.metadata.free_database_bytes().await {
+            limit_by_free_space(longest.changes, free_bytes)
+        } else {
+            let tables = self.metadata.table_statistics().await?.into_iter();
+            let others = tables.filter(|it| it.name != "changes");
+            limit_by_other_tables(others.map(|it| it.bytes).sum())
         };
         self.bounds.rows = match longest.changes > CHANGE_LOG_BOUNDS.rows / 2 {
             true => limit,
@@ -72,13 +77,17 @@ impl LogTrimmer {
     }
 }
 
-/// Returns how many rows a backlog may have. If the free space is known, the backlog may grow until
-/// it is as large as the space that it leaves.
-fn default_limit(backlog_rows: u64, free_bytes: Option<u64>) -> u64 {
-    let limit = free_bytes.map_or(ROWS_WITH_UNKNOWN_SPACE, |it| {
-        backlog_rows.midpoint(it / ROW_BYTES)
-    });
+/// Returns how many rows a backlog may have: it may grow until it is as large as the space that it
+/// leaves.
+fn limit_by_free_space(backlog_rows: u64, free_bytes: u64) -> u64 {
+    let limit = backlog_rows.midpoint(free_bytes / ROW_BYTES);
     limit.max(CHANGE_LOG_BOUNDS.rows)
+}
+
+/// The same for PostgreSQL, which does not report its free space. A full disk stops all writes, so
+/// the backlog may be only half as large as the data for which the disk was chosen.
+fn limit_by_other_tables(bytes: u64) -> u64 {
+    (bytes / 2 / ROW_BYTES).max(MIN_ROWS_WITH_UNKNOWN_SPACE)
 }
 
 #[boxed]
@@ -136,8 +145,8 @@ impl Worker for LogTrimmer {
 const ROWS_PER_STEP: usize = 500;
 /// An estimate of the space that a row takes with its indexes.
 const ROW_BYTES: u64 = 400;
-/// More than a day at 1,000 changes a second.
-const ROWS_WITH_UNKNOWN_SPACE: u64 = 100_000_000;
+/// Four hours at 1,000 changes a second, in a third of the Helm chart's default volume.
+const MIN_ROWS_WITH_UNKNOWN_SPACE: u64 = 15_000_000;
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -147,15 +156,16 @@ mod tests {
     use crate::testing::{HOUR_MS, World};
 
     #[test]
-    fn a_backlog_grows_until_it_is_as_large_as_the_free_space() {
-        let (million, room) = (1_000_000, |rows: u64| Some(rows * ROW_BYTES));
-        assert_eq!(default_limit(0, room(800 * million)), 400 * million);
+    fn the_default_limit_follows_the_free_space_or_the_other_tables() {
+        let (million, room) = (1_000_000, |rows: u64| rows * ROW_BYTES);
+        assert_eq!(limit_by_free_space(0, room(800 * million)), 400 * million);
         assert_eq!(
-            default_limit(300 * million, room(500 * million)),
+            limit_by_free_space(300 * million, room(500 * million)),
             400 * million
         );
-        assert_eq!(default_limit(million, room(0)), 10 * million);
-        assert_eq!(default_limit(million, None), 100 * million);
+        assert_eq!(limit_by_free_space(million, room(0)), 10 * million);
+        assert_eq!(limit_by_other_tables(0), 15 * million);
+        assert_eq!(limit_by_other_tables(room(800 * million)), 400 * million);
     }
 
     #[tokio::test]
