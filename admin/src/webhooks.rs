@@ -111,8 +111,7 @@ async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatu
         webhook: admin
             .webhook_view(found, &admin.metadata.webhook_backlogs().await?)
             .await?,
-        dead_letters: dead_letters::views(letters, call.caller()?.key_filter(&admin.metadata))
-            .await?,
+        dead_letters: dead_letters::views(admin, call.caller()?, letters).await?,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
     })
 }

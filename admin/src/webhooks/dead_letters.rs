@@ -10,8 +10,8 @@ use holdfast_admin_api::webhooks::dead_letters::{
 use holdfast_metadata::events::{DeadLetter, LetterSelection};
 use holdfast_metadata::model::ChangeCursor;
 
+use crate::http::access::{Caller, has_all_rights};
 use crate::http::error::AdminError;
-use crate::http::listing::KeyFilter;
 use crate::http::route::{Call, Reply, handlers, page_limit};
 use crate::state::Admin;
 
@@ -30,16 +30,23 @@ async fn list(admin: &Admin, call: &Call<api::ListDeadLetters>) -> Reply<DeadLet
     let last = found.last().filter(|_| found.len() == limit);
     Ok(DeadLettersView {
         next: last.map(|last| id(last.cursor)),
-        dead_letters: views(found, call.caller()?.key_filter(&admin.metadata)).await?,
+        dead_letters: views(admin, call.caller()?, found).await?,
     })
 }
 
 pub(super) async fn views(
+    admin: &Admin,
+    caller: &Caller,
     letters: Vec<DeadLetter>,
-    mut filter: KeyFilter<'_>,
 ) -> Reply<Vec<DeadLetterView>> {
+    let mut filter = caller.key_filter(&admin.metadata);
+    let may_read_objects = has_all_rights(&caller.identity);
     let mut views: Vec<_> = letters.into_iter().map(dead_letter_view).collect();
     for it in &mut views {
+        // JSON escapes the quotes in a key, so only the field of MinIO's format matches.
+        if !may_read_objects && it.body.contains(r#""userMetadata":"#) {
+            HIDDEN_BODY.clone_into(&mut it.body);
+        }
         filter
             .hide(&it.bucket, [&mut it.key, &mut it.reason, &mut it.body])
             .await?;
@@ -133,6 +140,7 @@ fn cursor(id: &str) -> Result<ChangeCursor, AdminError> {
         .ok_or_else(|| AdminError::invalid(format!("`{id}` is not a dead letter id such as 0-17")))
 }
 
+const HIDDEN_BODY: &str = "(hidden: an object's metadata needs a key with all rights)";
 /// Default number of dead letters per page.
 const PAGE: usize = 100;
 /// Maximum number of dead letters per request.
