@@ -1,15 +1,25 @@
 //! TLS settings for a client that may present a certificate, or that speaks another protocol than
 //! HTTP.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsConnector;
 
-use crate::trust::Trust;
+use crate::trust::{Names, Trust};
 use crate::wire::{TlsError, Wire, crypto_provider, server_name};
+
+/// Authorities in PEM that count as this machine's.
+static ADDED_AUTHORITIES: OnceLock<String> = OnceLock::new();
+
+impl Trust {
+    /// Makes [`client_tls`] trust these authorities beside the machine's. Only the first call counts.
+    pub fn add_client_authorities(pem: String) {
+        let _already_set = ADDED_AUTHORITIES.set(pem);
+    }
+}
 
 /// Builds the settings from PEM texts. They trust only `authorities`, or else this machine's, which
 /// are read from disk. `identity` is the client's certificate chain and its private key.
@@ -22,7 +32,12 @@ pub fn client_tls(
 ) -> Result<ClientConfig, String> {
     let trust = match authorities {
         Some(pem) => Trust::of_pem(pem).map_err(|_| "the CA file has no certificate in PEM")?,
-        None => Trust::of_machine().map_err(|error| error.to_string())?,
+        None => {
+            let mut all = rustls_native_certs::load_native_certs().certs;
+            let added = ADDED_AUTHORITIES.get().map_or("", String::as_str);
+            all.extend(CertificateDer::pem_slice_iter(added.as_bytes()).flatten());
+            Trust::new(all, Names::Checked).map_err(|error| error.to_string())?
+        }
     };
     let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()

@@ -8,16 +8,20 @@ use holdfast_admin::Admin;
 use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_admin_api::webhooks::{CreateWebhook, EventFormat, SaslMechanism};
 use holdfast_identity::minio_habits::switch;
+use holdfast_net::Trust;
 use holdfast_runtime::read_pem;
 use holdfast_s3::op::TargetArn;
 
+use super::directory::authorities;
 use super::variables::Variables;
 
 /// A target of MinIO: its webhook's name, and the webhook or the reason why there is none.
 pub(super) type EventTarget = (String, anyhow::Result<CreateWebhook>);
 
-/// Returns the enabled targets, and removes the variables that they use.
+/// Returns the enabled targets, and removes the variables that they use. From now on, webhooks also
+/// trust MinIO's folder `CAs`, which is its only way to name the authority of Kafka or of a webhook.
 pub(super) fn take(variables: &mut Variables) -> Vec<EventTarget> {
+    Trust::add_client_authorities(authorities(None, variables).unwrap_or_default());
     let mut targets = Vec::new();
     for name in variables.names() {
         let parts = name.strip_prefix("MINIO_NOTIFY_");

@@ -172,6 +172,10 @@ export const CORS = {
   ) => ["Allow ", texts(rule, "AllowedMethod"), " from ", h("strong", name(texts(rule, "AllowedOrigin"))), "."],
 };
 
+/** The webhook that an ARN names. MinIO's `ID:kafka` is the webhook `ID.kafka`. */
+const webhookOf = (arn) =>
+  arn.startsWith("arn:aws:") ? arn.split(":").at(-1) : arn.replace(/:webhook$/, "").split(":").slice(4).join(".");
+
 export const NOTIFICATIONS = {
   title: "Notifications",
   resource: "notification",
@@ -207,7 +211,7 @@ export const NOTIFICATIONS = {
     "Send ",
     texts(rule, "Event"),
     " to ",
-    h("strong", name(text(rule, "Queue, Topic, CloudFunction").split(":").at(-2))),
+    h("strong", name(webhookOf(text(rule, "Queue, Topic, CloudFunction")))),
     all(rule, "FilterRule").map((it) => [`, ${text(it, "Name").toLowerCase()} `, h("strong", name(text(it, "Value")))]),
     ".",
   ],

@@ -36,8 +36,9 @@ pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
     }
 }
 
-/// Returns the rule that sends a change to this webhook. The S3 API refuses overlapping rules, so
-/// at most one matches AWS's name of the event. In MinIO's format, MinIO's name matches too.
+/// Returns the rule that sends a change to this webhook. The S3 API refuses overlapping rules for
+/// one webhook, so at most one matches AWS's name of the event. In MinIO's format, MinIO's name
+/// matches too.
 pub(super) fn rule_for<'n>(
     notifications: &'n Notifications,
     webhook: u64,
@@ -92,7 +93,7 @@ impl<'a> RecordFields<'a> {
             bucket,
             region: common_fields.region.as_str(),
             owner_id: rule.owner_id.as_ref().unwrap_or(&common_fields.owner_id),
-            id: event_id(change),
+            id: event_id(change, &rule.id),
             rule_id: &rule.id,
         }
     }
@@ -112,11 +113,15 @@ impl<'a> RecordFields<'a> {
 
 /// Derives an event's id. A restore can reuse a key's sequence numbers, so the time and the request
 /// count too. The position in the log does not, because a move of the database renumbers it.
-fn event_id(change: &Change) -> String {
+/// The rule counts, because a stream with the subjects of two webhooks would drop the second event.
+fn event_id(change: &Change, rule_id: &str) -> String {
     let (name, request) = (name(change.event), change.request_id.as_deref());
     let (name, request) = (name.unwrap_or_default(), request.unwrap_or_default());
     let (sequencer, version) = (sequencer(change), &change.version_id.0);
-    let text = format!("{sequencer} {} {name} {request} {version} ", change.at_ms);
+    let text = format!(
+        "{sequencer} {} {name} {request} {version} {rule_id} ",
+        change.at_ms
+    );
     id_of(&[text.as_bytes(), &change.key].concat())
 }
 
@@ -277,16 +282,17 @@ mod tests {
         let id = |edit: fn(&mut Change)| {
             let mut other = first.clone();
             edit(&mut other);
-            event_id(&other)
+            event_id(&other, "mine")
         };
-        assert_eq!(id(|it| it.cursor.number = 9), event_id(&first));
+        assert_eq!(id(|it| it.cursor.number = 9), event_id(&first, "mine"));
         let others = [
+            event_id(&first, "another"),
             id(|it| it.at_ms += 1),
             id(|it| it.sequence += 1),
             id(|it| it.key.push(b'2')),
             id(|it| it.bucket = BucketId(4)),
         ];
-        assert!(!others.contains(&event_id(&first)));
+        assert!(!others.contains(&event_id(&first, "mine")));
     }
 
     fn change(event: ChangeEvent, key: &str) -> Change {
@@ -351,7 +357,7 @@ mod tests {
                 "eventName": "ObjectCreated:Put",
                 "userIdentity": {"principalId": "AKIA"},
                 "requestParameters": {"sourceIPAddress": "2001:db8::7"},
-                "responseElements": {"x-amz-request-id": "00C0FFEE00C0FFEE", "x-amz-id-2": event_id(&put)},
+                "responseElements": {"x-amz-request-id": "00C0FFEE00C0FFEE", "x-amz-id-2": event_id(&put, "mine")},
                 "s3": {
                     "s3SchemaVersion": "1.0",
                     "configurationId": "mine",
@@ -398,7 +404,7 @@ mod tests {
             record["requestParameters"],
             json!({"sourceIPAddress": "s3.amazonaws.com"})
         );
-        let id = event_id(&expired);
+        let id = event_id(&expired, "mine");
         assert_eq!(
             record["responseElements"],
             json!({"x-amz-request-id": &id[..16], "x-amz-id-2": id})

@@ -149,8 +149,12 @@ fn refusal(error: Error) -> Refusal {
         Error::ServerError { protocol_error, .. } => {
             format!("Kafka responded with {protocol_error}")
         }
-        // It may list the errors of all brokers.
-        error => format!("can't reach Kafka: {:.500}", error.to_string()),
+        error => {
+            // The cause follows the library's account of its retries, and may list all brokers.
+            let text = error.to_string();
+            let cause = text.rsplit("Source: ").next().unwrap_or_default();
+            format!("can't connect to Kafka; check the address, TLS and sign-in: {cause:.500}")
+        }
     })
 }
 

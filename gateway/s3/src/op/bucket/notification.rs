@@ -166,7 +166,7 @@ impl NotificationConfiguration {
     /// # Errors
     /// `MalformedXML` for a rule without events. `InvalidArgument` for too many rules, an unknown
     /// event, ids that are too long or not unique, filters that are too long, and two rules that
-    /// could match the same event.
+    /// could send the same event to one webhook.
     pub fn new(rules: Vec<NotificationRule>) -> Result<Self, S3Error> {
         if rules.len() > Self::MAX_RULES {
             return Err(invalid(
@@ -235,8 +235,10 @@ impl NotificationRule {
         Ok(())
     }
 
-    /// Returns whether one event could match both rules.
+    /// Returns whether both rules could send one event to the same webhook. AWS refuses this for
+    /// different targets too, but MinIO's users rely on it.
     fn overlaps(&self, other: &Self) -> bool {
+        let webhook = |rule: &Self| TargetArn::parse(&rule.arn, rule.kind).map(|it| it.webhook);
         let text =
             |filter: &'_ Option<String>| decode_filter(filter.as_deref().unwrap_or_default());
         let (prefix, other_prefix) = (text(&self.prefix), text(&other.prefix));
@@ -254,7 +256,7 @@ impl NotificationRule {
                         .any(|event| covered_events(event).any(|two| one == two))
                 })
         };
-        prefixes && suffixes && shares_an_event()
+        prefixes && suffixes && shares_an_event() && webhook(self) == webhook(other)
     }
 }
 
@@ -440,8 +442,18 @@ mod tests {
         };
         let overlap = Err(ErrorCode::InvalidArgument);
         let (put, all) = (["s3:ObjectCreated:Put"], ["s3:ObjectCreated:*"]);
+        let to = |arn: &str| NotificationRule {
+            arn: arn.to_owned(),
+            ..rule(&put, "", "")
+        };
         for (one, other, expected) in [
             (rule(&put, "", ""), rule(&put, "", ""), overlap),
+            (
+                rule(&put, "", ""),
+                to("arn:minio:sqs::hook:webhook"),
+                overlap,
+            ),
+            (rule(&put, "", ""), to("arn:minio:sqs::hook:nats"), Ok(())),
             (rule(&put, "", ""), rule(&all, "", ""), overlap),
             (rule(&put, "a", ""), rule(&all, "ab", ""), overlap),
             (rule(&put, "a", ""), rule(&all, "b", ""), Ok(())),
