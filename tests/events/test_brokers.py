@@ -4,7 +4,8 @@ import json
 import ssl
 
 import pytest
-from events_lab import Writer, connect, delivery, received, record
+from events_lab import WRITES, Writer, connect, delivery, received, record
+from kafka_front import secured
 from lab import BareCluster, Serve, ThreeServers, free_port, wait
 from lab.advice import findings
 from lab.brokers import MockKafka, Nats, freeze, thaw
@@ -90,6 +91,12 @@ def test_events_survive_a_failover_of_the_database():
         jobs.write()
         jobs.check(nats)
 
+        # The Helm chart's volumes have 20 GiB, and a change takes about 400 bytes.
+        freeze(nats)
+        jobs.write(1)
+        query = ["psql", "-XAtc", "SELECT value FROM settings WHERE name = 'event_backlog_changes'", cluster.database.url]
+        assert wait("the default limit", lambda: cluster.database.run(*query)) == "15000000\n"
+
 
 def test_nats_with_a_private_authority_a_client_certificate_and_a_password(store):
     certificate, key = self_signed(store.folder)
@@ -123,6 +130,24 @@ def test_nats_with_a_private_authority_a_client_certificate_and_a_password(store
         (store.folder / "cluster.toml").write_text(text)
         plan = json.loads(store.admin("apply cluster.toml --dry-run --yes --json").splitlines()[-1])
         assert [it["what"] for it in plan["changes"]] == changes
+
+
+def test_kafka_with_a_private_authority_a_client_certificate_and_each_mechanism(store, tmp_path):
+    (certificate, key), kafka, password = self_signed(tmp_path), MockKafka(store), "a password, of=Kafka"
+    with secured(kafka, certificate, key, "holdfast", password):
+        (store.folder / "sasl").write_text("wrong")
+        connect(store, "sasl", kafka.create("sasl"), "--tls --user holdfast --auth-token-file sasl")
+        assert "certificate" in error_of_test(store, "sasl")
+        store.admin(f"webhook update sasl --remote-ca-file {certificate} --client-cert-file {certificate} --client-key-file {key}")
+        assert "SaslAuthenticationFailed" in error_of_test(store, "sasl")
+        (store.folder / "sasl").write_text(password)
+        writer = Writer(store, "sasl")
+        writer.write()
+        store.admin("webhook update sasl --auth-token-file sasl")
+        writer.check(kafka)
+        for mechanism in ["scram-sha-256", "scram-sha-512"]:
+            store.admin(f"webhook update sasl --sasl {mechanism}")
+            assert error_of_test(store, "sasl") is None
 
 
 def test_nats_with_a_token_and_a_server_that_is_down(store):
@@ -159,6 +184,17 @@ def test_an_event_that_is_too_large_becomes_a_dead_letter_and_keeps_its_id(store
         store.admin(f"webhook retry {name} --all")
         [message] = received(broker, name, 1)
         assert message.id == record(message)["responseElements"]["x-amz-id-2"]
+
+
+def test_one_event_reaches_two_subjects_of_a_stream(store, nats):
+    nats.jetstream(lambda it: it.add_stream(name="both", subjects=["both", "second"]))
+    connect(store, "both", f"nats://{nats.address}/both")
+    connect(store, "second", f"nats://{nats.address}/second")
+    rules = [{"QueueArn": f"arn:holdfast:sqs::{it}:webhook", "Events": WRITES} for it in ["both", "second"]]
+    store.s3.put_bucket_notification_configuration(Bucket="both", SkipDestinationValidation=True,
+                                                   NotificationConfiguration={"QueueConfigurations": rules})
+    store.s3.put_object(Bucket="both", Key="k")
+    wait("an event for each subject", lambda: nats.count("both") == 2)
 
 
 def test_the_status_warns_at_half_of_the_limit_and_counts_what_is_dropped():

@@ -3,11 +3,13 @@
 import contextlib
 import http.server
 import json
+import shutil
 import threading
 
 from aws_lambda_powertools.utilities.parser.models import S3Model
 from events_lab import WRITES, connect, received, record, subscribe
-from lab import ROOT_KEY, Store, free_port, wait
+from kafka_front import secured
+from lab import ROOT_KEY, Store, free_port, self_signed, wait
 from lab.advice import findings
 from lab.brokers import MockKafka, Nats
 from minio_lab import PROGRAMS, Minio
@@ -118,10 +120,16 @@ def test_server_takes_the_variables_of_kafka_and_nats():
     nats, kafka = Nats(store), MockKafka(store)
     nats.create("jobs")
     kafka.create("index")
-    settings = {"NATS_ENABLE": "on", "NATS_ADDRESS": nats.address, "NATS_SUBJECT": "jobs", "NATS_JETSTREAM": "on", "NATS_ENABLE_core": "on",
-                "KAFKA_ENABLE": "on", "KAFKA_BROKERS": kafka.address, "KAFKA_TOPIC": "index"}
-    store.environment |= {f"MINIO_NOTIFY_{name}": it for name, it in settings.items()}
-    with store:
+    (certificate, key), authorities = self_signed(store.folder), store.folder / ".minio/certs/CAs"
+    authorities.mkdir(parents=True)
+    shutil.copy(certificate, authorities)
+    with secured(kafka, certificate, key, "minio", "secret"), contextlib.closing(store):
+        settings = {"NATS_ENABLE": "on", "NATS_ADDRESS": nats.address, "NATS_SUBJECT": "jobs", "NATS_JETSTREAM": "on", "NATS_ENABLE_core": "on",
+                    "KAFKA_ENABLE": "on", "KAFKA_BROKERS": kafka.address, "KAFKA_TOPIC": "index",
+                    "KAFKA_TLS": "on", "KAFKA_CLIENT_TLS_CERT": certificate, "KAFKA_CLIENT_TLS_KEY": key,
+                    "KAFKA_SASL": "on", "KAFKA_SASL_USERNAME": "minio", "KAFKA_SASL_PASSWORD": "secret", "KAFKA_SASL_MECHANISM": "sha256"}
+        store.environment |= {f"MINIO_NOTIFY_{name}": it for name, it in settings.items()}
+        store.start()
         for bucket, kind, broker in [("jobs", "nats", nats), ("index", "kafka", kafka)]:
             store.s3.create_bucket(Bucket=bucket)
             subscribe(store.s3, bucket, f"arn:minio:sqs::_:{kind}")
@@ -161,6 +169,17 @@ def test_metadata_is_sent_only_to_an_author_who_may_read_that_write(store, nats)
     assert colours(("open/a", "red")) == ["red"]
     store.client("iam").delete_user_policy(UserName="author", PolicyName="own")
     assert colours(("open/a", "red")) == [None]
+
+
+def test_a_dead_letter_shows_metadata_only_to_an_administrator(store, nats):
+    connect(store, "letter", nats.create("letter", max_msg_size=100), "--format minio")
+    store.s3.put_object(Bucket="letter", Key="k", Metadata={"colour": "crimson"})
+    wait("the dead letter", lambda: "crimson" in store.admin("webhook letters letter --json"))
+    access, secret = store.new_user("watcher", (["admin:ListDeadLetters", "admin:GetWebhook"], "*"))
+    for command in ["letters", "status"]:
+        shown = store.shell(f"HOLDFAST_ACCESS_KEY={access} HOLDFAST_SECRET_KEY={secret} holdfast admin --endpoint {store.admin_url} webhook {command} letter --json")
+        assert [it["key"] for it in json.loads(shown)["dead_letters"]] == ["k"]
+        assert "crimson" not in shown
 
 
 def limited_key(store, policy):

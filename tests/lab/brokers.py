@@ -73,7 +73,7 @@ class Nats:
 
 
 class MockKafka:
-    """Three brokers in one process, which ends with `store`. Each topic has `PARTITIONS` partitions."""
+    """Three brokers in one process, which ends with `store`. Each topic has `PARTITIONS` partitions. `client` has the options of its consumer."""
 
     PARTITIONS = 4
 
@@ -81,6 +81,7 @@ class MockKafka:
         program = f"import sys; sys.path.insert(0, {str(ROOT / 'tests')!r}); import lab.brokers; lab.brokers.run_mock()"
         self.process = store.run("kafka", sys.executable, "-c", program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.address = self.process.stdout.readline().strip()
+        self.client: dict[str, str] = {}
 
     def call(self, function: str, *arguments: str | int) -> None:
         """Calls `rd_kafka_mock_FUNCTION`."""
@@ -105,7 +106,7 @@ class MockKafka:
         )
 
         consumer = Consumer({"bootstrap.servers": self.address, "group.id": "test", "enable.auto.commit": False,
-                             "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10})
+                             "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10, **self.client})
         consumer.assign([TopicPartition(name, it, OFFSET_BEGINNING) for it in range(self.PARTITIONS)])
         found, ended = [], set()
         while len(ended) < self.PARTITIONS:
@@ -136,9 +137,10 @@ def run_mock() -> None:
     library = ctypes.CDLL(str(next(libraries.glob("librdkafka*"))))
     library.rd_kafka_new.restype = library.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
     library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
+    library.rd_kafka_mock_broker_set_host_port.restype = None
     client = ctypes.c_void_p(library.rd_kafka_new(0, None, ctypes.create_string_buffer(512), ctypes.c_size_t(512)))
     cluster = ctypes.c_void_p(library.rd_kafka_mock_cluster_new(client, 3))
     print(library.rd_kafka_mock_cluster_bootstraps(cluster).decode(), flush=True)
     for function, *arguments in map(json.loads, sys.stdin):
         arguments = [it.encode() if isinstance(it, str) else it for it in arguments]
-        print(getattr(library, f"rd_kafka_mock_{function}")(cluster, *arguments), flush=True)
+        print(getattr(library, f"rd_kafka_mock_{function}")(cluster, *arguments) or 0, flush=True)

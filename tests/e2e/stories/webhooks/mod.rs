@@ -345,7 +345,6 @@ fn only_what_was_meant_is_posted_to() {
     client.expect(200, &notify(BUCKET, ""));
     client.put(BUCKET, "a/four.jpg", b"x");
     server.admin_does(&["webhook", "delete", "hook"]);
-    server.admin_does(&["webhook", "delete", "sly"]);
     assert_eq!(receiver.requests().len(), before);
     let list = server.admin_json(&["webhook", "list"]);
     assert_eq!(list["webhooks"].as_array().unwrap().len(), 0);
