@@ -97,7 +97,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     crate::logging::start()?;
     let event_targets = match folders.is_legacy {
         true => Vec::new(),
-        false => event_targets::take(&mut given),
+        false => event_targets::take(&mut given, args.certs_dir.as_deref()),
     };
     given.warn_of_unused(
         &used_variables,

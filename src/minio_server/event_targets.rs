@@ -3,6 +3,8 @@
 //! A variable's name ends with its target's id, or has none for the id `_`. A target that can't be
 //! translated becomes a finding, and does not stop the server.
 
+use std::path::Path;
+
 use anyhow::{Context as _, anyhow, ensure};
 use holdfast_admin::Admin;
 use holdfast_admin_api::findings::{Code, Finding, Severity};
@@ -20,8 +22,8 @@ pub(super) type EventTarget = (String, anyhow::Result<CreateWebhook>);
 
 /// Returns the enabled targets, and removes the variables that they use. From now on, webhooks also
 /// trust MinIO's folder `CAs`, which is its only way to name the authority of Kafka or of a webhook.
-pub(super) fn take(variables: &mut Variables) -> Vec<EventTarget> {
-    Trust::add_client_authorities(authorities(None, variables).unwrap_or_default());
+pub(super) fn take(variables: &mut Variables, certs_flag: Option<&Path>) -> Vec<EventTarget> {
+    Trust::add_client_authorities(authorities(certs_flag, variables).unwrap_or_default());
     let mut targets = Vec::new();
     for name in variables.names() {
         let parts = name.strip_prefix("MINIO_NOTIFY_");
@@ -171,7 +173,7 @@ mod tests {
         let pairs = all.split_whitespace().filter_map(|it| it.split_once('='));
         let pairs = pairs.map(|(name, value)| (format!("MINIO_NOTIFY_{name}"), value.to_owned()));
         let mut variables = Variables::new(pairs);
-        let targets = take(&mut variables);
+        let targets = take(&mut variables, None);
         assert_eq!(variables.names(), ["MINIO_NOTIFY_WEBHOOK_QUEUE_DIR"]);
         let names = Vec::from_iter(targets.iter().map(|it| it.0.as_str()));
         assert_eq!(names, ["a.kafka", "a.nats", "_"]);
