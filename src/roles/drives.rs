@@ -38,7 +38,10 @@ impl Drives<'_> {
     /// Returns the spool in which the readers of a cache bucket share the blocks of its source.
     pub(super) fn spool(self, cluster: &Cluster) -> Arc<dyn Spool> {
         match self {
-            Self::Local(node) => Arc::new(LocalSpool::new(node.fragments())),
+            Self::Local(node) => {
+                let file_systems = Arc::clone(&node.file_systems);
+                Arc::new(LocalSpool::new(node.fragments(), file_systems))
+            }
             Self::Remote(nodes) => nodes.spool_in(cluster.region.clone()),
         }
     }

@@ -19,7 +19,7 @@ use crate::start::drives::links;
 /// The local drives and their monitor.
 pub(crate) struct StorageNode {
     pub(crate) store: Arc<LocalStore>,
-    file_systems: Arc<FileSystems>,
+    pub(super) file_systems: Arc<FileSystems>,
     watch: DriveWatch,
     /// Writes the marks. The embedded database needs none, because its journal on the drives
     /// reveals a rollback.

@@ -69,6 +69,13 @@ pub trait Spool: Send + Sync {
         wait: Wait,
     ) -> Option<(Vec<Spooled>, Box<dyn Claim>)>;
 
+    /// Stores some of the blocks that the caller has claimed, and leaves it the claim on the others.
+    /// Returns `None` if the spool times out or fails.
+    async fn store(&self, blob: BlobId, blocks: Vec<(Extent, Bytes)>) -> Option<()>;
+
+    /// Removes the spooled blocks of a blob of `len` bytes, even if readers use them.
+    fn discard(&self, blob: BlobId, len: u64);
+
     /// Frees the spooled blocks of a blob of `len` bytes. This happens after a few seconds, so that
     /// readers have time to switch to the region's own copy of the blob.
     fn release(&self, blob: BlobId, len: u64);

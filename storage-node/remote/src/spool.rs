@@ -16,6 +16,9 @@ pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a lookup waits for a pending block.
 pub(crate) const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(1);
 
+/// An upload ends the claim that it names. With this id, it ends none.
+pub(crate) const NO_CLAIM: u64 = 0;
+
 /// The response to a lookup begins with one state byte for each block. `CACHED`: the block follows in
 /// the response. `CLAIMED`: the caller must fetch and upload it. `PENDING`: another reader is doing
 /// so.

@@ -32,7 +32,7 @@ use super::request_body::OutgoingBody;
 use crate::frame::{FrameError, Frames, checksum};
 use crate::message::PROTOCOL;
 use crate::spool::{
-    CACHED, CLAIM_TIMEOUT, CLAIMED, Lookup, MAX_LOOKUP_WAIT, Renewal, block_number, mix,
+    CACHED, CLAIM_TIMEOUT, CLAIMED, Lookup, MAX_LOOKUP_WAIT, NO_CLAIM, Renewal, block_number, mix,
 };
 
 const RENEW_EVERY: Duration = Duration::from_millis(250);
@@ -83,6 +83,15 @@ impl RemoteSpool {
             shared,
             region,
             nodes: Mutex::default(),
+        }
+    }
+
+    /// Changes the next renewal for each node that has a chunk of a blob.
+    fn tell_nodes(&self, blob: BlobId, len: u64, change: impl Fn(&mut Renewal)) {
+        let nodes = (0..len.div_ceil(CHUNK_BYTES)).filter_map(|chunk| self.node_of(blob, chunk));
+        let nodes = BTreeMap::from_iter(nodes.map(|it| (it.link.name().to_owned(), it)));
+        for node in nodes.values() {
+            node.update_state(|state| change(&mut state.next_renewal));
         }
     }
 
@@ -151,12 +160,18 @@ impl Spool for RemoteSpool {
         Some((found, Box::new(claim)))
     }
 
+    async fn store(&self, blob: BlobId, blocks: Vec<(Extent, Bytes)>) -> Option<()> {
+        let node = self.node_of(blob, blocks.first()?.0.chunk())?;
+        let upload = node.upload(blob, NO_CLAIM, blocks);
+        node.with_failure_detection(2 * MAX_SILENCE, upload).await
+    }
+
+    fn discard(&self, blob: BlobId, len: u64) {
+        self.tell_nodes(blob, len, |renewal| renewal.damaged.push(blob));
+    }
+
     fn release(&self, blob: BlobId, len: u64) {
-        let nodes = (0..len.div_ceil(CHUNK_BYTES)).filter_map(|chunk| self.node_of(blob, chunk));
-        let nodes = BTreeMap::from_iter(nodes.map(|it| (it.link.name().to_owned(), it)));
-        for node in nodes.values() {
-            node.update_state(|state| state.next_renewal.released.push(blob));
-        }
+        self.tell_nodes(blob, len, |renewal| renewal.released.push(blob));
     }
 }
 

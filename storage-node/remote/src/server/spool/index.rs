@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::frame::CHECKSUM_LEN;
 use crate::spool::{CLAIM_TIMEOUT, Lookup, Renewal};
 
-/// The spool may use 2% of the capacity of each drive that has more than 5% free.
+/// The spool may use 2% of the capacity of each drive that has more than 5% free beyond its reserve.
 const CAPACITY_DIVISOR: u64 = 50;
 const MIN_FREE_DIVISOR: u64 = 20;
 
@@ -85,7 +85,8 @@ impl Index {
 
     pub(super) fn maintain(&mut self, drives: &[Drive], now: Instant) {
         let has_space = |it: &&Drive| {
-            it.state == DriveState::Online && it.free_bytes > it.capacity_bytes / MIN_FREE_DIVISOR
+            let free_bytes = it.free_bytes.saturating_sub(it.reserve_bytes);
+            it.state == DriveState::Online && free_bytes > it.capacity_bytes / MIN_FREE_DIVISOR
         };
         let drives = drives.iter().filter(has_space);
         self.limit_bytes = drives
@@ -99,6 +100,11 @@ impl Index {
             self.folders = folders;
         }
         self.claims.retain(|_, until| *until > now);
+        // A cache's first reader claims a whole chunk, even of a small object.
+        for Chunk { claimed, .. } in self.chunks.values_mut() {
+            claimed.retain(|it| self.claims.contains_key(&it.1));
+            claimed.shrink_to_fit();
+        }
         self.remove_where(|chunk| chunk.expires <= now);
         self.evict();
     }
@@ -337,6 +343,9 @@ mod tests {
         assert_eq!(find(&mut index, 1, 14, at(3600)), BlockState::Claimed);
         store(&mut index, 1, at(3700));
         assert_eq!(find(&mut index, 1, 15, at(3700)), BlockState::Stored(SUM));
+        assert_eq!(find(&mut index, 2, 16, at(3700)), BlockState::Claimed);
+        index.maintain(&drive(40_000), at(9000));
+        assert!(index.chunks.values().all(|it| it.claimed.capacity() == 0));
     }
 
     #[test]
@@ -386,5 +395,9 @@ mod tests {
         index.maintain(&drive(2000), start + IDLE_TIMEOUT);
         assert_eq!((index.bytes, index.take_unused_files().len()), (0, 3));
         assert_eq!(index.file_of(blob(1), BLOCK, start), None);
+        let mut reserved = drive(40_000);
+        reserved[0].reserve_bytes = 39_000;
+        index.maintain(&reserved, start);
+        assert_eq!(index.bytes_and_limit(), (0, 0));
     }
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_macros::boxed;
+use holdfast_storage_node::folders::FileSystems;
 use holdfast_types::spool::{self, Claim, Extent, Spooled, Wait};
-use holdfast_types::{BlobId, FragmentStore};
+use holdfast_types::{BlobId, DriveState, FragmentStore};
 use parking_lot::Mutex;
 
 use super::Spool;
 use super::index::Checksum;
 use crate::frame::checksum;
-use crate::spool::{CACHED, CLAIM_TIMEOUT, CLAIMED, Lookup, Renewal, block_number};
+use crate::spool::{CACHED, CLAIM_TIMEOUT, CLAIMED, Lookup, NO_CLAIM, Renewal, block_number};
 
 const MAINTAIN_EVERY: Duration = Duration::from_millis(500);
 const _: () = assert!(4 * MAINTAIN_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
@@ -25,6 +26,7 @@ pub struct LocalSpool(Arc<Shared>);
 struct Shared {
     spool: Spool,
     drives: Arc<dyn FragmentStore>,
+    file_systems: Arc<FileSystems>,
     /// The ids of the claims that readers hold.
     held: Mutex<HashSet<u64>>,
     started: Once,
@@ -32,10 +34,11 @@ struct Shared {
 
 impl LocalSpool {
     /// Creates the spool on `drives`, which must be folders of this machine.
-    pub fn new(drives: Arc<dyn FragmentStore>) -> Self {
+    pub fn new(drives: Arc<dyn FragmentStore>, file_systems: Arc<FileSystems>) -> Self {
         Self(Arc::new(Shared {
             spool: Spool::new(),
             drives,
+            file_systems,
             held: Mutex::default(),
             started: Once::new(),
         }))
@@ -43,13 +46,30 @@ impl LocalSpool {
 }
 
 impl Shared {
+    async fn store(&self, blob: BlobId, blocks: Vec<(Extent, Bytes)>) -> Option<()> {
+        blocks.first()?;
+        let with_checksum = |(extent, block): &(Extent, Bytes)| {
+            let mut sum = Checksum::default();
+            sum.copy_from_slice(&checksum(block_number(blob, extent.offset), block));
+            (*extent, sum)
+        };
+        let stored = Vec::from_iter(blocks.iter().map(with_checksum));
+        self.spool.put(blob, NO_CLAIM, stored, blocks).await.ok()
+    }
+
     fn maintain(&self) {
         let held = self.held.lock().iter().copied().collect();
         self.spool.renew(&Renewal {
             held,
             ..Renewal::default()
         });
-        self.spool.maintain(&self.drives.known_drives());
+        // Folders on one file system all report its whole capacity, so only one of them is used.
+        let (mut drives, mut disks) = (self.drives.known_drives().to_vec(), HashSet::new());
+        drives.retain(|it| {
+            let disk = self.file_systems.disk(it.id);
+            it.state == DriveState::Online && disk.is_none_or(|disk| disks.insert(disk))
+        });
+        self.spool.maintain(&drives);
     }
 }
 
@@ -95,10 +115,7 @@ impl spool::Spool for LocalSpool {
                     let (expected, block) = (pieces.next()?, pieces.next()?);
                     if checksum(block_number(blob, extent.offset), &block) != expected {
                         tracing::warn!(%blob, "a block in the spool is damaged: reading its source");
-                        shared.spool.renew(&Renewal {
-                            damaged: vec![blob],
-                            ..Renewal::default()
-                        });
+                        self.discard(blob, 0);
                         return None;
                     }
                     Spooled::Here(block)
@@ -108,6 +125,17 @@ impl spool::Spool for LocalSpool {
             });
         }
         Some((found, Box::new(claim)))
+    }
+
+    async fn store(&self, blob: BlobId, blocks: Vec<(Extent, Bytes)>) -> Option<()> {
+        self.0.store(blob, blocks).await
+    }
+
+    fn discard(&self, blob: BlobId, _len: u64) {
+        self.0.spool.renew(&Renewal {
+            damaged: vec![blob],
+            ..Renewal::default()
+        });
     }
 
     fn release(&self, blob: BlobId, _len: u64) {
@@ -126,20 +154,10 @@ struct LocalClaim {
 
 impl Claim for LocalClaim {
     fn store(self: Box<Self>, blocks: Vec<(Extent, Bytes)>) {
-        let blob = self.blob;
-        let with_checksum = |(extent, block): &(Extent, Bytes)| {
-            let mut sum = Checksum::default();
-            sum.copy_from_slice(&checksum(block_number(blob, extent.offset), block));
-            (*extent, sum)
-        };
-        let stored = Vec::from_iter(blocks.iter().map(with_checksum));
-        if !stored.is_empty() {
-            tokio::spawn(async move {
-                let written = self.shared.spool.put(blob, self.id, stored, blocks);
-                let _fetched_again_if_lost = written.await;
-                drop(self);
-            });
-        }
+        tokio::spawn(async move {
+            let _fetched_again_if_lost = self.shared.store(self.blob, blocks).await;
+            drop(self);
+        });
     }
 }
 
