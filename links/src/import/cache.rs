@@ -96,6 +96,12 @@ pub(crate) struct CacheAccess {
     sharing: Option<Sharing>,
 }
 
+impl CacheAccess {
+    pub(super) fn count_fetched(&self, bucket: BucketId, bytes: usize) {
+        self.counter.count_fetched(bucket, bytes);
+    }
+}
+
 impl Engine {
     /// Checks that the source can be listed, creates the bucket unless it exists, and makes it a
     /// cache.
@@ -114,7 +120,17 @@ impl Engine {
                 skipped_settings: vec!["versioning".to_owned()],
                 mirrors_back: false,
             };
-            let source = Source::connect(self, remote, &import).await?;
+            let source = Source::connect(self, remote, &import).await;
+            let source = source.map_err(|error| match error {
+                TransferError::Remote(error) if !error.is_transient() => {
+                    TransferError::Refused(format!(
+                        "can't list bucket {} at link {}: {error}. Check its name, and the key's rights",
+                        options.source_bucket.as_str(),
+                        options.link
+                    ))
+                }
+                other => other,
+            })?;
             let cache = Cache {
                 link: options.link.clone(),
                 source_bucket: source.remote_name.clone(),

@@ -162,13 +162,18 @@ impl Engine {
             version,
             key,
         };
-        match object {
+        let copied = match object {
             None => copy.copy_delete_marker().await,
             Some((description, bytes)) if parts.is_empty() => {
                 copy.copy_single_part(description, bytes).boxed().await
             }
             Some((description, _)) => copy.copy_in_parts(description, parts).boxed().await,
+        };
+        if let Err(TransferError::Refused(_)) = copied {
+            // Otherwise a cache's readers and its next attempt would get the same damaged bytes.
+            source.discard_blocks(version);
         }
+        copied
     }
 }
 

@@ -341,13 +341,13 @@ impl Source {
     }
 
     /// Looks up the current version with a GET of `range`, which may extend beyond its end. Returns
-    /// the version, and the range and the bytes of the response. Returns `None` if only [`Self::find`]
+    /// the version and the bytes of the range. Returns `None` if only [`Self::find`]
     /// can decide, as for a missing or empty object.
     pub(super) async fn find_by_get(
         &self,
         key: &str,
         range: Range<u64>,
-    ) -> Result<Option<(Version, Range<u64>, ByteStream)>> {
+    ) -> Result<Option<(Version, ByteStream)>> {
         if is_ambiguous(key) || key.ends_with('/') {
             return Ok(None);
         }
@@ -373,7 +373,7 @@ impl Source {
         let version = self.described(key, true, size, &headers).await?;
         let transfer = self.admit(0).await;
         let bytes = self.with_exact_len(body, sent.end - sent.start, transfer);
-        Ok(Some((version, sent, bytes)))
+        Ok(Some((version, bytes)))
     }
 
     /// Returns the version that the headers of a response describe.
@@ -427,7 +427,19 @@ impl Source {
         version: &Version,
         response: &http::HeaderMap,
     ) -> Result<Description> {
-        Description::read(response, self.version_request(Method::GET, version)).await
+        let get = self.version_request(Method::GET, version);
+        match Description::read(response, get.clone()).await {
+            // MinIO counts an object's tags even for a caller who may not read them. The user of a
+            // public dataset can't get that right.
+            Err(TransferError::Remote(error))
+                if self.remote.is_anonymous && error.status() == Some(403) =>
+            {
+                let mut untagged = response.clone();
+                untagged.remove("x-amz-tagging-count");
+                Description::read(&untagged, get).await
+            }
+            description => description,
+        }
     }
 
     /// Sends a read of `version`. Fails with `Changed` if the response has another ETag.
@@ -546,8 +558,11 @@ impl Source {
         } else {
             body
         };
-        let received = self.received.clone();
+        let (received, cache, bucket) = (self.received.clone(), self.cache.clone(), self.bucket);
         let body = body.inspect_ok(move |piece| {
+            if let Some(cache) = &cache {
+                cache.count_fetched(bucket, piece.len());
+            }
             if let Some(received) = &received {
                 received.fetch_add(piece.len() as u64, Ordering::Relaxed);
             }

@@ -63,6 +63,8 @@ pub struct Remote {
     pub(crate) limitations: Limitations,
     /// Set if the store is the folders of a stopped MinIO.
     pub(crate) volume: Option<MinioVolume>,
+    /// Whether requests are sent without a key.
+    pub(crate) is_anonymous: bool,
     /// `None` if the requests do not leave this process.
     transport: Option<Arc<HttpTransport>>,
     bandwidth: Option<Arc<Mutex<TokenBucket>>>,
@@ -126,6 +128,7 @@ impl Remote {
             let client = Client::new(Arc::clone(&transport));
             Ok(Arc::new(Self {
                 transport: Some(transport),
+                is_anonymous: settings.access_key == NO_KEY,
                 ..Self::new(client, settings.parallel, settings.bytes_per_second)
             }))
         };
@@ -142,6 +145,7 @@ impl Remote {
             seen_as_minio: OnceCell::new(),
             limiter: TransferLimiter::new(),
             limitations: Limitations::default(),
+            is_anonymous: false,
             transport: None,
             volume: None,
         }
