@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import pathlib
 import random
 import re
 import shutil
@@ -60,7 +61,10 @@ def test_sixteen_readers_and_the_copy_fetch_a_cold_object_once(cache, cloud):
     assert size <= sum(cloud.front.sent) <= 1.1 * size
     wait("the savings", lambda: cache.status()["saved_bytes"] == 16 * size - sum(cloud.front.sent))
     metric = f'holdfast_cache_fetched_bytes_total{{bucket="{cache.name}"}} {sum(cloud.front.sent)}\n'.encode()
-    wait("the metric", lambda: metric in fetch(f"{cache.store.admin_url}/metrics")[2])
+    # In a cluster, the worker exports the metrics of the whole store.
+    worker = next((it.args for it in cache.store.processes if it.args[1] == "worker"), None)
+    url = f"http://{worker[worker.index('--admin-listen') + 1]}" if worker else cache.store.admin_url
+    wait("the metric", lambda: metric in fetch(f"{url}/metrics")[2])
 
 
 def test_a_cold_range_fetches_about_that_range(cache, cloud):
@@ -74,6 +78,72 @@ def test_a_cold_range_fetches_about_that_range(cache, cloud):
     cache.check(["small"])
     cache.await_objects(1)
     assert sum(cloud.front.sent) <= 1.25 * MIB
+
+
+@on_both
+def test_readers_get_the_first_bytes_before_the_rest_has_arrived(cache, cloud):
+    cache.put("model", 3 * MIB)
+    may_end = threading.Event()
+
+    def deliver(request, body):
+        request.wfile.write(body[:MIB])
+        may_end.wait()
+        request.wfile.write(body[MIB:])
+
+    cloud.front.deliver, s3 = deliver, cache.store.client("s3", retries={"total_max_attempts": 1}, read_timeout=15)
+    try:
+        bodies = [s3.get_object(Bucket=cache.name, Key="model")["Body"] for _ in range(2)]
+        starts = [it.read(MIB // 2) for it in bodies]
+    finally:
+        may_end.set()
+    assert all(start + it.read() == cache.objects["model"] for start, it in zip(starts, bodies))
+    assert cloud.front.sent == [3 * MIB]
+
+
+def test_paused_readers_hold_little_memory(cloud, name):
+    with Serve() as store, Cache(store, cloud, name, "--budget 1MiB") as cache:
+        def memory():
+            return int(re.search(r"RssAnon:\s*(\d+)", pathlib.Path(f"/proc/{store.process.pid}/status").read_text())[1]) * KIB
+
+        cache.put("model", 32 * MIB)
+        cache.check(["model"])
+        before = memory()
+        bodies = [cache.s3.get_object(Bucket=name, Key="model")["Body"] for _ in range(32)]
+        assert memory() - before < len(bodies) * 2 * MIB
+        assert bodies[0].read() == cache.objects["model"] and sum(cloud.front.sent) == 32 * MIB
+        # The drives share a file system, whose capacity counts once for the spool.
+        assert len({it.parent for it in store.folder.glob("data/drives/*/staging/spool-*")}) == 1
+
+
+@on_both
+def test_a_broken_transfer_continues_and_damaged_bytes_do_not_stay(cache, cloud):
+    def deliver(request, body):
+        if request.key == "cut" and len(body) > MIB:
+            request.wfile.write(body[:MIB])
+            hang_up(request)
+        else:
+            request.wfile.write(body[::-1] if request.key == "damaged" and len(cloud.front.sent) == 1 else body)
+
+    cloud.front.deliver = deliver
+    cache.put("damaged", 1000)
+    cache.put("cut", 3 * MIB + 1)
+    assert cache.read("damaged") != cache.objects["damaged"]
+    wait("the right bytes", lambda: cache.read("damaged") == cache.objects["damaged"])
+    cache.check(["cut"])
+
+
+def test_a_request_that_gets_no_bytes_fetches_none(cache, cloud):
+    cache.put("secret", 1000)
+    cache.put("open", 1000, Tagging="open=yes")
+    cache.s3.delete_public_access_block(Bucket=cache.name)
+    cache.s3.put_bucket_policy(Bucket=cache.name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [{
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{cache.name}/*",
+        "Condition": {"StringEquals": {"s3:ExistingObjectTag/open": "yes"}}}]}))
+    place = {"Bucket": cache.name, "Key": "secret"}
+    assert fetch(f"{cache.store.s3_url}/{cache.name}/secret")[0] == 403
+    assert failure(cache.s3.get_object, **place, IfNoneMatch=cloud.s3.head_object(**place)["ETag"])[0] == 304
+    assert cloud.front.sent == []
+    assert fetch(f"{cache.store.s3_url}/{cache.name}/open")[2] == cache.objects["open"]
 
 
 @on_both
@@ -249,6 +319,32 @@ def test_evictions_free_space_in_spite_of_a_backup_and_lost_copies_are_fetched_a
             assert store.read("own", "copy") == cache.objects[others[0]]
 
 
+def test_a_public_dataset_may_hide_its_tags(store, other, name):
+    other.s3.create_bucket(Bucket=name)
+    other.s3.put_object(Bucket=name, Key="key", Body=b"public", Tagging="a=b")
+    other.s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [{
+        "Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": [f"arn:aws:s3:::{name}{it}" for it in ["", "/*"]]}]}))
+    store.admin(f"cache create {name} --from {other.s3_url} --allow-loopback --no-sign-request --link {name} --budget 1MiB")
+    assert store.read(name, "key") == b"public"
+    wait("the copy", lambda: caches(store)[name]["objects"] == 1)
+    assert store.read(name, "key") == b"public"
+    store.admin(f"cache remove {name}")
+
+
+def test_a_batch_asks_the_source_for_several_keys_at_once(cache, cloud):
+    client = re.search("(?s)```python\n(.*?)```", (ROOT / "docs/get-objects.md").read_text())[1]
+    keys, together = cache.fill("", 4, 1000), threading.Barrier(4, timeout=10)
+    (cache.store.folder / "batch.py").write_text(
+        f"{client}\nprint(*[it.hex() for it in get_objects(boto3.Session(), {cache.store.s3_url!r}, {cache.name!r}, {keys})])")
+
+    def meet(request):
+        if request.command == "GET":
+            together.wait()
+
+    with responding(cloud, meet):
+        assert cache.store.shell(f"{sys.executable} batch.py").split() == [cache.objects[it].hex() for it in keys]
+
+
 def test_a_public_dataset_in_the_cluster_file(cloud, name):
     cloud.s3.create_bucket(Bucket=name)
     cloud.s3.put_object(Bucket=name, Key="key", Body=b"public")
@@ -265,6 +361,8 @@ def test_a_public_dataset_in_the_cluster_file(cloud, name):
         create = f"cache create {name} --from {cloud.s3_url} --allow-loopback --no-sign-request --link open --budget 1MiB"
         assert "AccessDenied" in refused(store, create) and store.s3.list_buckets()["Buckets"] == []
         store.admin("link remove open")
+        assert "can't list bucket absent at link keyed: " in refused(store, f"cache create absent --from {cloud.s3_url} KEY --link keyed --budget 1MiB")
+        store.admin("link remove keyed")
         cloud.front.public.add(name)
         first, changes = file('budget = "1MiB"'), ["create bucket data with policy default", "add link open", "make bucket data a cache"]
         with responding(cloud, lambda _: None) as requests:

@@ -16,7 +16,7 @@ def error(status, code, message="", headers=None):
 class Vendor(http.server.ThreadingHTTPServer):
     """`respond(request)` returns (status, headers, body), or None for the store's response. `requests` has all so far.
 
-    `sent` has the size of each response to a GET of an object.
+    `sent` has the size of each response to a GET of an object, whose body `deliver(request, body)` writes.
     """
 
     request_queue_size = 256
@@ -26,6 +26,9 @@ class Vendor(http.server.ThreadingHTTPServer):
         self.target, self.s3_url = store and store.s3_url.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
         self.requests, self.sent, self.respond = [], [], lambda _: None
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+
+    def deliver(self, request, body):
+        request.wfile.write(body)
 
     def __exit__(self, *_):
         self.shutdown()
@@ -55,13 +58,16 @@ class Request(http.server.BaseHTTPRequestHandler):
         # One handler serves all requests of a connection.
         self.server.requests.append(copy.copy(self))
         status, headers, body = self.server.respond(self) or self.forward()
-        if self.command == "GET" and self.key:
+        if is_download := self.command == "GET" and self.key:
             self.server.sent.append(len(body))
         with contextlib.suppress(ConnectionError):
             self.send_response_only(status)
             for header in (self.own_headers(body) | headers).items():
                 self.send_header(*header)
             self.end_headers()
-            self.wfile.write(b"" if self.command == "HEAD" else body)
+            if is_download:
+                self.server.deliver(self, body)
+            elif self.command != "HEAD":
+                self.wfile.write(body)
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = serve

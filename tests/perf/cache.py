@@ -9,6 +9,7 @@ The source is MinIO behind a proxy that delays its responses. `tests/run links` 
 import argparse
 import concurrent.futures
 import http.client
+import math
 import pathlib
 import random
 import statistics
@@ -48,23 +49,24 @@ def read_all(store: Store, url: str, bucket: str, keys: list[str]) -> float:
     return time.monotonic() - began
 
 
-def hit_rates(store: Serve, source: Minio) -> None:
+def hit_rates(store: Serve, source: Minio, kept: int) -> None:
     print("| shuffled epoch over twice the budget | hits |\n|---|---|")
-    with Cache(store, source, "epochs", f"--budget {200 * 64}KiB") as cache:
-        keys, scanned = cache.fill("set/", 400, 64 * KIB), cache.fill("scan/", 800, 64 * KIB)
+    with Cache(store, source, "epochs", f"--budget {kept * 64}KiB") as cache:
+        keys, scanned = cache.fill("set/", 2 * kept, 64 * KIB), cache.fill("scan/", 4 * kept, 64 * KIB)
         for number in range(1, 7):
             if number == 6:
                 cache.hit_share(scanned)
             share = cache.hit_share(random.sample(keys, len(keys)))
             print(f"| {number}{', after a scan' if number == 6 else ''} | {share:.0%} |", flush=True)
-            cache.await_objects(200)
+            cache.await_objects(kept)
 
 
-def cold_reads(store: Serve, source: Minio, delay_ms: int) -> None:
+def cold_reads(store: Serve, source: Minio, delay_ms: int, scale: float) -> None:
     print(f"\n| cold objects, {delay_ms} ms away | direct, MiB/s | cache, MiB/s | ratio |\n|---|---|---|---|")
     with Proxy(source) as far:
         far.fault = lambda *_: time.sleep(delay_ms / 1000)
-        for size, count in [(100 * KIB, 400), (8 * MIB, 64), (128 * MIB, 8)]:
+        for size, full_count in [(100 * KIB, 400), (8 * MIB, 64), (128 * MIB, 8)]:
+            count = math.ceil(full_count * scale)
             name, keys = f"cold-{size}", [str(it) for it in range(count)]
             source.s3.create_bucket(Bucket=name)
             for key in keys:
@@ -81,7 +83,7 @@ def cpu_of(store: Serve, work: Callable[[], object]) -> float:
     return float(cpu_seconds([store.process.pid]) - before)
 
 
-def hits(store: Serve, source: Minio, repeat: int) -> None:
+def hits(store: Serve, source: Minio, repeat: int, scale: float) -> None:
     print("\n| CPU time of a GET | ordinary, µs | pinned, µs | ratio |\n|---|---|---|---|")
     for size, reads in [(4 * KIB, 20_000), (MIB, 4000)]:
         with Cache(store, source, f"pinned-{size}") as cache:
@@ -91,7 +93,9 @@ def hits(store: Serve, source: Minio, repeat: int) -> None:
             for key, body in cache.objects.items():
                 store.s3.put_object(Bucket=ordinary, Key=key, Body=body)
 
-            def micros(bucket: str, keys: list[str] = keys * (reads // 100)) -> float:
+            keys *= math.ceil(reads * scale / 100)
+
+            def micros(bucket: str, keys: list[str] = keys) -> float:
                 return cpu_of(store, lambda: read_all(store, store.s3_url, bucket, keys)) / len(keys) * 1e6
 
             plain, pinned = map(statistics.median, zip(*[(micros(ordinary), micros(cache.name)) for _ in range(repeat)]))
@@ -102,11 +106,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--delay-ms", type=int, default=50, help="the delay of the source's responses (default: 50)")
     parser.add_argument("--repeat", type=int, default=3, help="turns for the CPU time (default: 3)")
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the numbers of objects and reads (default: 1)")
     options = parser.parse_args()
     with Minio() as source, Serve() as store:
-        hit_rates(store, source)
-        hits(store, source, options.repeat)
-        cold_reads(store, source, options.delay_ms)
+        hit_rates(store, source, math.ceil(200 * options.scale))
+        hits(store, source, options.repeat, options.scale)
+        cold_reads(store, source, options.delay_ms, options.scale)
 
 
 if __name__ == "__main__":

@@ -55,6 +55,8 @@ struct Batch {
     sent: usize,
     /// Read plans for the objects that have been looked up, starting at index `sent`.
     plans: VecDeque<Plan>,
+    /// The responses for the first of these objects, if they were opened ahead of their turn.
+    opened: VecDeque<Result<GetObjectOutput, S3Error>>,
     window: Window,
     rights_loaded: Instant,
     has_logged_refusal: bool,
@@ -103,6 +105,7 @@ impl Handler {
             bucket,
             sent: 0,
             plans: VecDeque::new(),
+            opened: VecDeque::new(),
             window: Window::SMALL,
             rights_loaded: Instant::now(),
             has_logged_refusal: false,
@@ -203,6 +206,7 @@ impl Batch {
             request.principal = identity.map_or(Principal::Anonymous, Principal::Signed);
         }
         self.plans.clear();
+        self.opened.clear();
         self.rights_loaded = Instant::now();
         Ok(())
     }
@@ -276,8 +280,20 @@ impl Batch {
     }
 
     async fn stream_one(&mut self) -> ObjectsPiece {
-        let object = &self.input.objects[self.sent];
-        let output = self.gateway.get_listed(&self.input.bucket, object).await;
+        let (gateway, bucket) = (&self.gateway, &self.input.bucket);
+        let objects = &self.input.objects[self.sent..];
+        if self.opened.is_empty() {
+            // In a cache, each object of unknown size takes a round trip to the source.
+            let opens_ahead =
+                self.bucket.bucket.mode.is_cache() && self.window.bytes > Window::SMALL.bytes;
+            let next = self.plans.iter().take(CONCURRENT_GETS).skip(1);
+            let ahead = next.take_while(|it| opens_ahead && it.memory_bytes() == u64::MAX);
+            let gets = objects[..=ahead.count()].iter();
+            let gets = Vec::from_iter(gets.map(|it| gateway.get_listed(bucket, it)));
+            self.opened = futures::future::join_all(gets).await.into();
+        }
+        let (object, output) = (&objects[0], self.opened.pop_front());
+        let output = output.expect("the first object was opened");
         self.plans.pop_front();
         self.sent += 1;
         match output {

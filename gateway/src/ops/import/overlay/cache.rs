@@ -11,12 +11,15 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::imports::caches::{Cache, ServedPin, pin_includes};
 use holdfast_metadata::model::{
-    BucketId, Detail, ListPage, ListQuery, LookupResult, VersionSelector,
+    BucketId, Detail, ListPage, ListQuery, LookupResult, Version, VersionId as StoredId,
+    VersionSelector,
 };
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
 use holdfast_s3::op::{ByteRange, OperationKind, Select};
+use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH};
 
+use crate::access::{self, Object};
 use crate::ops::Handler;
 use crate::ops::error::{Target, metadata_failure};
 use crate::ops::get::first_byte;
@@ -93,16 +96,13 @@ impl Handler {
         {
             return Err(missing());
         }
-        let is_download = matches!(
-            self.request.facts.operation(),
-            OperationKind::GetObject | OperationKind::GetObjects
-        ) && bucket.admits(self.metadata.region());
+        let is_download = |_: &Select| own.is_none() && self.will_download(name, &context, key);
         let lookup = CacheLookup {
             bucket,
             cache,
             key: key.as_str(),
             own: own.as_ref().map(|it| &it.version),
-            wanted: select.filter(|_| is_download).and_then(wanted_bytes),
+            wanted: select.filter(is_download).and_then(wanted_bytes),
         };
         let found = self.source()?.find_cached(self, lookup).await?;
         match (found, own) {
@@ -110,6 +110,20 @@ impl Handler {
             (SourceLookup::Found(theirs), _) => Ok(*theirs),
             (SourceLookup::Here | SourceLookup::Deleted, _) => Err(missing()),
         }
+    }
+
+    /// Returns whether the request is likely to get bytes of the object, so that the lookup may
+    /// already fetch some. A caller whose rights depend on the object, or who revalidates its own
+    /// copy, may get none.
+    fn will_download(&self, name: &BucketName, context: &BucketContext, key: &ObjectKey) -> bool {
+        use OperationKind::{GetObject, GetObjects};
+        let (facts, object) = (&self.request.facts, Object::named(name, context, key, None));
+        let untagged = Version::at_source(context.bucket.id, key.as_str(), StoredId::null());
+        matches!(facts.operation(), GetObject | GetObjects)
+            && context.bucket.admits(self.metadata.region())
+            && facts.header(IF_NONE_MATCH).is_none()
+            && facts.header(IF_MODIFIED_SINCE).is_none()
+            && access::would_allow(&self.request, GetObject, object, &untagged)
     }
 
     /// Lists a page of a cache. Each key has one version, so this serves both kinds of listing.
