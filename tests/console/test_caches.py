@@ -6,7 +6,7 @@ from lab import ROOT_KEY, Serve
 from playwright.sync_api import expect
 
 
-def test_a_cache_shows_its_hits_and_savings(store, tab, bucket):
+def test_a_cache_shows_its_hits_its_savings_and_its_pins(store, tab, bucket):
     name = f"{bucket}-cache"
     with Serve() as source:
         source.s3.create_bucket(Bucket=name)
@@ -19,4 +19,8 @@ def test_a_cache_shows_its_hits_and_savings(store, tab, bucket):
             store.read(name, "key")
         tab.open("links")
         expect(tab.region("Caches")).to_contain_text(re.compile(f"{name}.*serving.*3 of 3.*1.0 KiB.*2.0 KiB"))
+        expect(tab.region("Pins")).to_contain_text(re.compile(f"{name}/.*Ready"))
+        tab.click("Release")
+        tab.click("Release", tab.dialog)
+        expect(tab.region("Pins")).to_have_count(0)
         store.admin(f"cache remove {name}")

@@ -7,7 +7,7 @@ import subprocess
 
 from caches import KIB, MIB, Cache, caches, hang_up, responding
 from lab import RegionLoss, Serve, fetch, wait
-from stores import code
+from stores import code, refused
 
 
 def status(store):
@@ -58,6 +58,13 @@ def test_a_moved_cache_fills_within_the_quota_of_its_new_account(store, aws, nam
         cache.await_objects(2)
 
 
+def test_a_plan_refuses_a_cache_that_can_not_be_made(store, aws, name):
+    link = f'[[link]]\nname = "{name}"\nurl = "{aws.s3_url}"\nanonymous = true\nallow_loopback = true\n'
+    for used_link, more, cause in [(name, "versioning = true", "can't have versioning"), ("typo", "", "there is no link typo")]:
+        (store.folder / "cache.toml").write_text(f'{link}[[bucket]]\nname = "{name}"\ncache = {{ link = "{used_link}", budget = "1MiB" }}\n{more}\n')
+        assert cause in refused(store, "apply cache.toml --dry-run")
+
+
 def test_full_drives_stay_writable_for_clients(aws, name):
     store = Serve('[storage_node]\nreserve_bytes = "780MiB"')
     with contextlib.ExitStack() as stack:
@@ -68,10 +75,11 @@ def test_full_drives_stay_writable_for_clients(aws, name):
         store.s3.create_bucket(Bucket="own")
         cache = stack.enter_context(Cache(store, aws, name))
         keys = cache.fill("set/", 24, 2 * MIB)
-        aws.front.sent.clear()
-        cache.pin("set/", "")
-        await_error(cache, "nearly full")
-        wait("no wasted fetch", lambda: 0 < cache.status()["bytes"] // MIB == sum(aws.front.sent) // MIB)
+        with responding(aws, lambda _: None) as requests:
+            cache.pin("set/", "")
+            await_error(cache, "nearly full")
+            wait("a copy of each fetched object",
+                 lambda: 0 < cache.status()["objects"] == len({it.key for it in requests if it.command == "GET" and it.key}))
         cache.check(keys[-2:])
         store.s3.put_object(Bucket="own", Key="key", Body=bytes(4 * MIB))
         assert "low on space" not in (store.folder / "serve.log").read_text()
@@ -96,7 +104,7 @@ def test_only_ordinary_objects_count_as_lost(aws, name):
             store.admin(f"bucket create {bucket} --policy single")
         store.s3.put_object(Bucket="own", Key="key", Body=bytes(MIB))
         [own] = fragments()
-        with Cache(store, aws, name) as cache:
+        with Cache(store, aws, name, "--budget 1GiB --link cloud") as cache:
             keys = cache.fill("set/", 12, MIB)
             cache.pin("set/")
             store.admin(f"metadata backup --to {store.folder}/image")
@@ -117,6 +125,9 @@ def test_only_ordinary_objects_count_as_lost(aws, name):
             assert "It is a copy in a cache" in store.admin("verify --deep")
             assert status(store)["unreadable"]["objects"] == 0 and "objects-unreadable" not in findings(store)
             assert b"\nholdfast_blobs_unreadable 0\n" in fetch(f"{store.admin_url}/metrics")[2]
+            # The default policy now lacks a drive, and its caches still fill.
+            store.admin(f"cache create {name} --as second --link cloud --budget 1GiB")
+            store.shell(f"holdfast pin create s3://second/{keys[0]} --endpoint {store.s3_url} --wait --timeout 60s")
 
             lose_drive_of(own)
             assert status(store)["unreadable"]["objects"] == 1 and "objects-unreadable" in findings(store)

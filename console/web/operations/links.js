@@ -7,6 +7,7 @@ import { h, name } from "../lib/dom.js";
 import { bytes, count, duration, number } from "../lib/format.js";
 import { badge, button, card, commands, empty, header, live, notice, progress, prose, table } from "../lib/ui.js";
 import { importSteps, startImport } from "./imports.js";
+import { pins } from "./safe_points.js";
 
 const SHOWN_DIFFERENCES = 50;
 const SHOWN_BUCKETS = 10;
@@ -23,7 +24,10 @@ async function load() {
     const page = await admin("GET", `buckets/${bucket}/differences`, { query: { limit: SHOWN_DIFFERENCES } });
     return { bucket, ...page };
   }));
-  return { imports, caches, routes, pages };
+  const replication = caches.length > 0 && may("GetReplication") &&
+    await admin("GET", "replication", { query: { limit: 1 } });
+  const pinned = replication.pins?.filter((pin) => caches.some((it) => it.bucket === pin.bucket)) ?? [];
+  return { imports, caches, pinned, routes, pages };
 }
 
 export function linksPage() {
@@ -33,9 +37,10 @@ export function linksPage() {
       "Buckets that come from another store, or that are replicated to another bucket.",
       may("StartImport") && button("Start import", startImport, { look: "primary", symbol: "plus" }),
     ),
-    live(3, load, ({ imports, caches, routes, pages }) => [
+    live(3, load, ({ imports, caches, pinned, routes, pages }) => [
       imports.length > 0 && importsCard(imports),
       caches.length > 0 && cachesCard(caches),
+      pinned.length > 0 && pins({ pins: pinned }),
       routes.length > 0 && routesCard(routes),
       pages.filter((it) => it.differences.length).map(differencesCard),
       !imports.length && !caches.length && !routes.length &&
@@ -115,7 +120,7 @@ function cachesCard(caches) {
     null,
     table([
       ["Bucket", (it) => name(it.bucket), "main"],
-      ["Source", (it) => name(`${it.link}/${it.source_bucket}`), "wide"],
+      ["Source", (it) => `${it.link}/${it.source_bucket}`, "wide"],
       ["State", state],
       ["Size", (it) => `${bytes(it.bytes)} of ${bytes(it.budget_bytes)}`, "number wide"],
       ["Hits", (it) => `${number(it.hits)} of ${number(it.hits + it.misses)}`, "number"],

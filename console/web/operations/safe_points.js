@@ -74,7 +74,7 @@ export function pins(view) {
   return card(
     "Pins",
     null,
-    h("p.muted", "Prefixes that stay in a regional cache. These copies protect nothing."),
+    h("p.muted", "Prefixes that stay in a cache. These copies protect nothing."),
     table([
       ["Prefix", (it) => name(`${it.bucket}/${it.prefix}`), "main"],
       ["Region", (it) => it.region],
@@ -91,9 +91,9 @@ function release({ bucket, prefix, region, name: pin }) {
   ask({
     title: "Release a pin",
     text: [
-      `${region} drops the copies of `,
+      `${region} may drop the copies of `,
       h("strong", name(`${bucket}/${prefix}`)),
-      " that nothing else keeps there. The objects stay readable from their own regions.",
+      " that nothing else keeps there. The objects stay readable from their own regions, or from a cache's source.",
     ],
     submit: "Release",
     danger: true,

@@ -163,18 +163,20 @@ impl Space {
     /// Reserves space for an object of a cache. A further fiftieth of the capacity stays free,
     /// because with less the sweeper ends the grace period of deleted data.
     pub(crate) async fn reserve_cached(&self, bytes: u64) -> Option<Reservation> {
-        let (bytes, room) = (needed_bytes(1, bytes), self.room().await);
-        if self.shortfall(room, bytes.saturating_add(room.capacity_bytes / 50)) > 0 {
-            return None;
-        }
-        self.reserve_key(bytes).await
+        let margin_bytes = self.room().await.capacity_bytes / 50;
+        self.reserve(needed_bytes(1, bytes), margin_bytes).await
     }
 
     /// Reserves space for one key. Returns `None` if it does not fit, even after the other copies
     /// have ended and been measured.
     pub(crate) async fn reserve_key(&self, bytes: u64) -> Option<Reservation> {
+        self.reserve(bytes, 0).await
+    }
+
+    async fn reserve(&self, bytes: u64, margin_bytes: u64) -> Option<Reservation> {
         loop {
-            let room = self.room().await;
+            let mut room = self.room().await;
+            room.free_bytes = room.free_bytes.saturating_sub(margin_bytes);
             {
                 let mut reserved = self.ledger.reserved.lock();
                 let unmeasured_bytes = reserved.unmeasured_bytes();

@@ -29,12 +29,17 @@ impl Admin {
     /// Returns the `cache` of each bucket that is one. If the access key may not list them, only
     /// warns.
     pub(super) async fn cache_values(&self) -> anyhow::Result<BTreeMap<String, Value>> {
-        let Some(view) = self.fetch_if_allowed(api::ListCaches).await? else {
+        let response = self.client.send(api::ListCaches).await?;
+        if response.is_forbidden() {
             eprintln!(
                 "warning: the export shows caches as ordinary buckets, because this key lacks admin:ListCaches"
             );
+        }
+        // A process of an older release lacks the route. No cache can exist while it runs.
+        if response.is_forbidden() || response.is_not_found() {
             return Ok(BTreeMap::new());
-        };
+        }
+        let view = response.error_for_status()?.json()?;
         let value = |it: CacheView| {
             let is_renamed = it.source_bucket != it.bucket;
             let max_stale = Some(it.max_stale_seconds).filter(|it| *it > 0);

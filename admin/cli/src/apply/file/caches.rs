@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Deserializer};
 
+use super::BucketEntry;
 use super::values::{self, Quantity};
 use crate::text::units;
 
@@ -20,6 +21,20 @@ pub(in crate::apply) struct CacheEntry {
     pub(in crate::apply) budget: Option<u64>,
     #[serde(default, deserialize_with = "seconds")]
     pub(in crate::apply) max_stale: u64,
+}
+
+impl BucketEntry {
+    /// Returns whether the entry switches on something that a cache can't have.
+    pub(super) fn is_unfit_for_cache(&self) -> bool {
+        let mut periods = [self.history_window, self.change_feed]
+            .into_iter()
+            .flatten();
+        self.versioning() == Some(true)
+            || periods.any(|it| it.0.is_some())
+            || self.snapshot_schedules.iter().any(|it| !it.is_empty())
+            || self.lifecycle.iter().any(|it| !it.is_empty())
+            || self.events.iter().any(|it| !it.is_empty())
+    }
 }
 
 fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {

@@ -31,6 +31,9 @@ impl BucketEntry {
 
     fn contradiction(&self) -> Option<&'static str> {
         match self.object_lock.flatten() {
+            _ if self.cache.is_some() && self.is_unfit_for_cache() => Some(
+                "a `cache` can't have versioning, object lock, lifecycle rules, history or events",
+            ),
             Some(_) if self.versioning == Some(false) => {
                 Some("`object_lock` needs versioning: remove `versioning = false`")
             }

@@ -7,7 +7,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::links::caches::{CacheFields, CacheView};
 
-use super::{Cluster, Difference, Notes, Plan, PlanOptions, Setting, Stage};
+use super::{Cluster, Difference, Notes, Plan, PlanOptions, Setting, Stage, links};
 use crate::apply::file::{CacheEntry, ClusterFile};
 
 /// It must run after the buckets are planned: see [`Plan::existing`].
@@ -26,6 +26,12 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             budget_bytes: entry.budget,
             max_stale_seconds: Some(entry.max_stale),
         };
+        let is_in_file = file.link.iter().any(|it| it.name() == entry.link);
+        if !is_in_file && cluster.links.is_some() && links::find(cluster, &entry.link).is_none() {
+            let reason = format!("there is no link {}: add a `[[link]]`", entry.link);
+            plan.add_problem(what, reason);
+            continue;
+        }
         let Some(now) = find(cluster, name) else {
             let request = api::SetCache::new(name).with(&fields);
             plan.add_change(Stage::Cache, format!("make bucket {name} a cache"), request)
