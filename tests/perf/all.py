@@ -22,6 +22,7 @@ def benchmarks(minio: str, other: str | None) -> list[tuple[str, list[str]]]:
         ("Six nodes beside MinIO", [*against, "--cluster"]),
         ("Six nodes beside MinIO, with TLS", [*against, "--cluster", "--tls"]),
         ("Three machines beside MinIO", [*against, "--machines"]),
+        ("The command line and the console in a large store", [*against, "--large-store"]),
         ("Slow clients of one machine", ["streams.py"]),
         ("Slow clients of a cluster", ["streams.py", "--cluster"]),
         ("Slow clients of MinIO", ["streams.py", "--minio", minio]),

@@ -14,7 +14,7 @@ from lab import ThreeServers
 from lab.host import ROOT, cpu_seconds, fetch, free_port, listens, self_signed, wait
 
 __all__ = ["KEYS", "ROOT", "Cluster", "Machines", "Server", "ThreeServers",
-           "cpu_seconds", "fetch", "free_port", "listens", "self_signed", "wait"]
+           "cpu_seconds", "fetch", "free_port", "listens", "pids_by_role", "self_signed", "wait"]
 
 KEYS = dict(zip(["HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"], lab.ROOT_KEY))
 
@@ -23,6 +23,13 @@ def use_tls(store):
     """The processes that it starts from now on serve HTTPS."""
     certificate, key = self_signed(store.folder)
     store.environment |= {"HOLDFAST_TLS_CERT": certificate, "HOLDFAST_TLS_KEY": key, "SSL_CERT_FILE": certificate}
+
+
+def pids_by_role(cluster: lab.BareCluster) -> dict[str, set[int]]:
+    """Leaves out the processes that were stopped."""
+    roles = {"gateway": "gateway", "nodes": "storage-node", "worker": "worker"}
+    running = [it for it in cluster.processes if it.returncode is None]
+    return {kind: {it.pid for it in running if it.args[1] == role} for kind, role in roles.items()} | {"PostgreSQL": cluster.database.pids}
 
 
 class Server(lab.BareServe):
@@ -34,6 +41,9 @@ class Server(lab.BareServe):
     def start(self):
         super().start(stderr=None)
         self.wait_until_ready()
+
+    def pids(self) -> dict[str, set[int]]:
+        return {"serve": {self.process.pid}}
 
     def bench(self, name, line):
         command = [self.binary, "bench", *line.split(), "--endpoint", self.s3_url]
@@ -75,8 +85,7 @@ class Cluster(lab.BareCluster):
         return [it for it in self.processes if it.args[1] == role]
 
     def pids(self):
-        roles = {"gateway": "gateway", "nodes": "storage-node", "worker": "worker"}
-        return {kind: {it.pid for it in self.of_role(role)} for kind, role in roles.items()} | {"PostgreSQL": self.database.pids}
+        return pids_by_role(self)
 
 
 class Machines(lab.BareCluster):
