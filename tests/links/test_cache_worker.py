@@ -73,7 +73,8 @@ def test_full_drives_stay_writable_for_clients(aws, name):
         stack.callback(subprocess.run, ["umount", "-l", store.folder / "data"], check=True)
         store.start()
         store.s3.create_bucket(Bucket="own")
-        cache = stack.enter_context(Cache(store, aws, name))
+        # With so many slots, each copy needs a reservation of space.
+        cache = stack.enter_context(Cache(store, aws, name, "--budget 1GiB --parallel 64"))
         keys = cache.fill("set/", 24, 2 * MIB)
         with responding(aws, lambda _: None) as requests:
             cache.pin("set/", "")
@@ -139,7 +140,7 @@ def test_each_region_has_its_own_cache_and_loses_nothing_with_it(aws, name):
         store.s3_url, store.admin_url = store.east.s3_url, store.east.admin_url
         east = Cache(store, aws, name, "--budget 1MiB --link cloud").__enter__()
         keys = east.fill("set/", 3, 100 * KIB)
-        east.pin("set/")
+        east.pin("set/", "--wait --timeout 60s")
         store.s3_url, store.admin_url = store.west.s3_url, store.west.admin_url
         store.admin(f"cache create {name} --as second --link cloud --budget 1MiB")
         assert all(store.read("second", it) == east.objects[it] for it in keys)

@@ -89,7 +89,7 @@ impl Room {
         }
         let reservation = space.reserve_cached(bytes).await;
         let all_slots_bytes = bytes.saturating_mul(remote.parallel as u64);
-        if reservation.is_none() && !fits_while_degraded(engine, all_slots_bytes) {
+        if reservation.is_none() && !has_ample_space(engine, all_slots_bytes) {
             return Err(DRIVES_FULL);
         }
         let slot = remote.slots.acquire().await;
@@ -122,13 +122,12 @@ fn remaining_bytes(quota: Quota, used: Usage) -> u64 {
     left.unwrap_or(u64::MAX)
 }
 
-/// Returns whether a drive is offline, and each of the others has `bytes` and a tenth of its capacity
-/// to spare. A reservation needs room at full redundancy, and there may then be none.
-fn fits_while_degraded(engine: &Engine, bytes: u64) -> bool {
+/// Returns whether each reachable drive has `bytes` and a tenth of its capacity to spare. A
+/// reservation may fail even then: it needs room at full redundancy, which an offline drive can take
+/// away, and it counts its headroom in the bytes of objects, without their parity or further copies.
+fn has_ample_space(engine: &Engine, bytes: u64) -> bool {
     let drives = engine.gateway.blobs().known_drives();
-    let is_local = |it: &&Drive| it.region == *engine.metadata.region();
-    let local = drives.iter().filter(is_local);
-    let (online, offline): (Vec<&Drive>, Vec<&Drive>) = local.partition(|it| it.state.readable());
+    let is_reachable = |it: &&Drive| it.region == *engine.metadata.region() && it.state.readable();
     let spare_bytes = |it: &Drive| it.usable_bytes().saturating_sub(it.capacity_bytes / 10);
-    !offline.is_empty() && online.into_iter().map(spare_bytes).min() > Some(bytes)
+    drives.iter().filter(is_reachable).map(spare_bytes).min() > Some(bytes)
 }
