@@ -20,7 +20,16 @@ from botocore.exceptions import ClientError
 from conftest import BINARY, ROOT, needs_own_server
 from lab import fetch, wait
 from lab.receiver import event_receiver
-from released.make_store import FILE_SECRET, KEY, Served, client_of, get, records
+from released.make_store import (
+    FILE_SECRET,
+    KEY,
+    Served,
+    client_of,
+    get,
+    records,
+    sha256,
+    token_receiver,
+)
 
 RELEASED = ROOT / "tests/released"
 NEW = {"Bucket": "plain", "Key": "written-later"}
@@ -67,6 +76,12 @@ def compare(store, expected):
         check_links(store, expected["links"])
     if "team" in expected:
         check_team(store, **expected["team"])
+    if "cache" in expected:
+        check_cache(store)
+    if "webhooks" in expected:
+        check_webhooks(store, expected["webhooks"])
+    if "directory" in expected:
+        check_directory(store, **expected["directory"])
     if "differences" in expected:
         found = json.loads(store.admin("link", "conflicts", "sent", "--json"))["differences"]
         assert {it["key"]: it["keep"] for it in found} == expected["differences"]
@@ -96,6 +111,40 @@ def check_team(store, key, issuer):
     [stored] = json.loads(store.admin("iam", "--account", "team", "oidc-provider", "list", "--json"))["entities"]
     settings = {"issuer": issuer, "console_client": "console", "key_lifetime_seconds": 30 * 86400, "private_network": True}
     assert settings.items() <= stored["provider"].items()
+
+
+def ask(store, method, route, body=None):
+    content = json.dumps(body).encode() if body else b""
+    return json.loads(store.send(method, f"/admin/v1/{route}", content, {"Content-Type": "application/json"}, "holdfast-admin"))
+
+
+def check_secret(store, route, field, secret):
+    assert [ask(store, "POST", route, {field: it})["is_equal"] for it in [secret, "another"]] == [True, False]
+
+
+def check_cache(store):
+    [cache] = ask(store, "GET", "caches")["caches"]
+    settings = {"bucket": "cached", "link": "open", "source_bucket": "public", "budget_bytes": 1 << 30, "max_stale_seconds": 600}
+    assert (settings | {"objects": 2, "bytes": 200_006, "fetched_bytes": 200_006}).items() <= cache.items()
+    assert {it["name"]: it["access_key"] for it in ask(store, "GET", "links")["links"]}["open"] == "-"
+    with pytest.raises(ClientError, match="read-only cache"):
+        store.s3.put_object(Bucket="cached", Key="refused")
+
+
+def check_webhooks(store, secrets):
+    stored = {it["name"]: it for it in ask(store, "GET", "webhooks")["webhooks"]}
+    assert stored["thumbnails"]["options"]["format"] == "minio" and stored["index"]["url"].startswith("kafka://")
+    assert {"tls": True, "user": "holdfast", "sasl": "scram-sha-512"}.items() <= stored["index"]["options"].items()
+    for name, secret in secrets.items():
+        check_secret(store, f"webhooks/{name}/compare-token", "token", secret)
+
+
+def check_directory(store, settings, password):
+    stored = json.loads(store.admin("iam", "ldap", "show", "--json"))["directory"]
+    assert settings.items() <= stored.items()
+    assert stored["groups"] == {"editors": ["arn:aws:iam::aws:policy/AmazonS3FullAccess"]}
+    assert stored["people"] == {"bob": ["arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"]}
+    check_secret(store, "iam/ldap/compare-password", "bind_password", password)
 
 
 def check_roles(store, role, provider):
@@ -290,6 +339,28 @@ def test_its_share_links_last_as_long_as_its_database(unpacked, back_then):
     assert store.send("GET", f"/shared/{key}") == b"late"
     assert [fetch(store.s3_url + it)[0] for it in paths.values()] == [403, 403]
     assert store.stop() == 0
+
+
+@pytest.mark.parametrize("unpacked", [RELEASED / "store-eacb2a94.tar.xz"], indirect=True, ids=["schema 25"])
+@pytest.mark.parametrize("with_database", [True, False])
+def test_it_serves_its_pin_and_sends_its_token(unpacked, back_then, with_database):
+    """The pin expires, so the store is opened at the time that it was made. The cache's source no longer exists."""
+    expected = json.loads((unpacked / "expected.json").read_text())
+    if not with_database:
+        lose_database(unpacked / "data")
+    store = Served(BINARY, unpacked / "data", back_then)
+    listed = ElementTree.fromstring(store.send("GET", "/cached?prefix=set%2F")).findall("{*}Contents")
+    etags = {it.findtext("{*}Key"): it.findtext("{*}ETag") for it in listed}
+    assert {key: [sha256(store.send("GET", f"/cached/{key}")), etag] for key, etag in etags.items()} == expected["cache"]
+
+    with token_receiver() as (url, events):
+        store.admin("webhook", "update", "thumbnails", "--url", url)
+        store.send("PUT", "/watched/later", b"later", {"x-amz-meta-by": "ann"})
+        authorization, event = wait("the event", lambda: events.get("later"))
+        assert (authorization, event["Key"]) == (f"Bearer {expected['webhooks']['thumbnails']}", "watched/later")
+        # Only a rule that was stored with its author's rights sends this.
+        assert event["Records"][0]["s3"]["object"]["userMetadata"]["X-Amz-Meta-By"] == "ann"
+        assert store.stop() == 0
 
 
 @pytest.mark.parametrize("unpacked", FORKED, indirect=True, ids=["forked"])

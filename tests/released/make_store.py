@@ -6,17 +6,22 @@
 
 To be run with the first build that writes a new format. Every later release must open the result
 whole: `tests/clients/test_released_stores.py` compares it with FOLDER/expected.json.
+Making a store needs the tool `slapd` of `tests/run`. Opening one does not.
 """
 
+import contextlib
 import hashlib
+import http.server
 import json
 import pathlib
 import random
 import shlex
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
+from collections.abc import Iterator
 from typing import Any
 from xml.etree import ElementTree
 
@@ -26,7 +31,8 @@ from botocore.credentials import Credentials
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from lab import BareServe, fetch
+from lab import BareServe, fetch, free_port
+from lab.directories import BASE, BIND_PASSWORD, OpenLdap
 
 KEY, SECRET = "RELEASEDSTORE0000001", "releasedsecretreleasedsecretreleased0001"
 CUSTOMER_KEY = b"0123456789abcdef0123456789abcdef"
@@ -50,11 +56,11 @@ class Served(BareServe):
     def admin(self, *words):
         return super().admin(shlex.join(words))
 
-    def send(self, method, target, content=b"", headers=None):
+    def send(self, method, target, content=b"", headers=None, service="s3"):
         """A request that boto3 has no call for; the body of its answer."""
-        url = self.s3.meta.endpoint_url + target
+        url = (self.s3_url if service == "s3" else self.admin_url) + target
         signed = AWSRequest(method, url, headers, content)
-        S3SigV4Auth(Credentials(KEY, SECRET), "s3", "us-east-1").add_auth(signed)
+        S3SigV4Auth(Credentials(KEY, SECRET), service, "us-east-1").add_auth(signed)
         request = urllib.request.Request(url, content or None, signed.headers, method=method)
         with urllib.request.urlopen(request) as answer:
             return answer.read()
@@ -67,6 +73,40 @@ class Served(BareServe):
         markers = [[one["Key"], one["VersionId"], one["IsLatest"]]
                    for one in found.get("DeleteMarkers", [])]
         return {"versions": versions, "markers": markers}
+
+
+class OwnLdap(OpenLdap):
+    """A store keeps testing its directory, so this one has an address at which no later test listens."""
+
+    address = "127.0.25.1"
+
+    def start(self) -> None:
+        self.url, self.plain_url = (it.replace("127.0.0.1", self.address) for it in [self.url, self.plain_url])
+        super().start()
+
+
+@contextlib.contextmanager
+def token_receiver() -> Iterator[tuple[str, dict[str, tuple[str, Any]]]]:
+    """A webhook's target. Gives its URL, and the header `Authorization` and the body of each key's event."""
+    events = {}
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            posted = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            for record in posted.get("Records", []):
+                events[record["s3"]["object"]["key"]] = (self.headers["Authorization"], posted)
+            self.send_response(204)
+            self.end_headers()
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}", events
+        finally:
+            server.shutdown()
 
 
 def sha256(content):
@@ -192,6 +232,49 @@ def fill_shares(store: Served) -> dict[str, str]:
     return {"folder": folder, "upload": upload}
 
 
+def fill_cache(store: Served) -> dict[str, list[Any]]:
+    """Stores a cache of a public bucket, with a ready pin. Returns the hash and the ETag of each pinned object."""
+    pinned = {}
+    with tempfile.TemporaryDirectory() as folder:
+        source = Served(store.binary, f"{folder}/data")
+        source.s3.create_bucket(Bucket="public")
+        source.s3.delete_public_access_block(Bucket="public")
+        allow = {"Effect": "Allow", "Principal": "*", "Action": ["s3:ListBucket", "s3:GetObject"],
+                 "Resource": ["arn:aws:s3:::public", "arn:aws:s3:::public/*"]}
+        source.s3.put_bucket_policy(Bucket="public", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+        for key, content in [("set/large", body(200_000, 90)), ("set/small", b"pinned")]:
+            pinned[key] = [sha256(content), source.s3.put_object(Bucket="public", Key=key, Body=content)["ETag"]]
+        store.admin("cache", "create", "public", "--as", "cached", "--link", "open", "--from", source.s3_url, "--allow-loopback",
+                    "--no-sign-request", "--budget", "1GiB", "--max-stale", "10m")
+        store.shell(f"holdfast pin create s3://cached/set/ --endpoint {store.s3_url} --wait")
+        source.stop()
+    return pinned
+
+
+def fill_webhooks(store: Served) -> dict[str, str]:
+    """Stores a webhook in MinIO's format with a rule, and a broker. Neither gets an event. Returns their secrets."""
+    secrets = {"thumbnails": "a-released-token", "index": "a released password"}
+    for name, secret in secrets.items():
+        (store.folder / name).write_text(secret)
+    store.admin("webhook", "create", "thumbnails", "--url", store.s3_url, "--allow-loopback", "--auth-token-file", "thumbnails", "--format", "minio")
+    store.admin("webhook", "create", "index", "--url", store.s3_url.replace("http:", "kafka:") + "/s3-events", "--allow-loopback",
+                "--auth-token-file", "index", "--user", "holdfast", "--sasl", "scram-sha-512", "--tls")
+    store.s3.create_bucket(Bucket="watched")
+    rule = {"QueueArn": "arn:holdfast:sqs::thumbnails:webhook", "Events": ["s3:ObjectCreated:*"]}
+    store.s3.put_bucket_notification_configuration(
+        Bucket="watched", NotificationConfiguration={"QueueConfigurations": [rule]}, SkipDestinationValidation=True)
+    return secrets
+
+
+def fill_directory(store: Served) -> dict[str, Any]:
+    """Stores a directory that gives policies to a group and a person."""
+    with OwnLdap() as ldap:
+        ldap.add_group("editors", ldap.add_person("bob"))
+        store.admin("iam", "ldap", "set", ldap.url, *ldap.options(store.folder).split(), "--group", "editors=read-write", "--person", "bob=read-only")
+        settings = {"servers": [ldap.url], "ca": pathlib.Path(ldap.ca).read_text(), "bind_dn": ldap.bind_dn, "bases": [BASE]}
+    return {"settings": settings, "password": BIND_PASSWORD}
+
+
 def records(store: Served, first_day: str) -> dict[str, Any]:
     """Returns the authors of a deleted file, and the traffic of a bucket that no later test uses."""
     history = json.loads(store.send("GET", "/past?path=deleted&x-holdfast-history="))["entries"]
@@ -296,7 +379,8 @@ def fill(store):
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
             "glacier_drive_class": "hdd", "access": fill_access(store), "history": fill_history(store),
             "roles": fill_roles(store), "links": fill_links(store), "differences": {"conflict": "both"},
-            "team": fill_team(store), "shares": fill_shares(store),
+            "team": fill_team(store), "shares": fill_shares(store), "cache": fill_cache(store),
+            "webhooks": fill_webhooks(store), "directory": fill_directory(store),
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 
