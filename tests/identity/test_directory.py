@@ -22,6 +22,7 @@ from calls import (
     role_arn,
 )
 from lab import Serve, fetch, free_port, self_signed, wait
+from lab.advice import Advice
 from lab.browser import Tab, launch
 from lab.directories import BASE, BIND_PASSWORD, OpenLdap, Samba, password_of
 from minio.credentials import LdapIdentityProvider
@@ -234,6 +235,7 @@ def test_an_outage_revokes_nothing_and_a_second_server_takes_over(store, ldap, c
     ldap.stop()
     try:
         after_check(store, "the finding", lambda: ldap.url in status(store))
+        assert ldap.url in Advice(store, "identity-provider-failing", ldap.url).run_advised("iam ldap show --account {}")
         code, message = attempt(store, bucket, password_of(bucket))
         assert code == 503 and "127.0.0.1" not in message and may_write(store, key, bucket)
         # The operator can still take rights away.

@@ -361,7 +361,7 @@ def test_a_public_dataset_in_the_cluster_file(cloud, name):
         create = f"cache create {name} --from {cloud.s3_url} --allow-loopback --no-sign-request --link open --budget 1MiB"
         assert "AccessDenied" in refused(store, create) and store.s3.list_buckets()["Buckets"] == []
         store.admin("link remove open")
-        assert "can't list bucket absent at link keyed: " in refused(store, f"cache create absent --from {cloud.s3_url} KEY --link keyed --budget 1MiB")
+        assert "can't list bucket absent at link keyed. Check its name" in refused(store, f"cache create absent --from {cloud.s3_url} KEY --link keyed --budget 1MiB")
         store.admin("link remove keyed")
         cloud.front.public.add(name)
         first, changes = file('budget = "1MiB"'), ["create bucket data with policy default", "add link open", "make bucket data a cache"]

@@ -124,7 +124,7 @@ impl Engine {
             let source = source.map_err(|error| match error {
                 TransferError::Remote(error) if !error.is_transient() => {
                     TransferError::Refused(format!(
-                        "can't list bucket {} at link {}: {error}. Check its name, and the key's rights",
+                        "can't list bucket {} at link {}. Check its name, and the key's rights: {error}",
                         options.source_bucket.as_str(),
                         options.link
                     ))

@@ -514,9 +514,11 @@ mod tests {
         let manual = include_str!("../../../../docs/cluster-file.md");
         let examples: Vec<&str> = manual.split("```toml\n").skip(1).collect();
         assert!(examples.len() >= 3);
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("bind-password"), "secret\n").unwrap();
         for example in examples {
             let mut file = ClusterFile::parse(example.split_once("```").unwrap().0).unwrap();
-            file.load_documents(Path::new(".")).unwrap();
+            file.load_documents(folder.path()).unwrap();
         }
         let sample = ClusterFile::parse(SAMPLE).unwrap();
         assert_eq!(sample.bucket[0].quota.unwrap().bytes, Some(500 << 30));
