@@ -27,7 +27,7 @@ const MAX_BASES: usize = 16;
 const MAX_PEOPLE: usize = 2000;
 const MAX_TEXT_BYTES: usize = 2048;
 
-/// What to do with a group or person that the directory does not have.
+/// How to treat a group or person that the directory does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnknownNames {
     /// Refuse the settings.

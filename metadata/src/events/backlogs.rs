@@ -41,7 +41,7 @@ impl WebhookBacklog {
         until_full.min((CHANGE_LOG_BOUNDS.age_ms / 1000).saturating_sub(age_seconds))
     }
 
-    /// Whether it has used half of either limit.
+    /// Whether the backlog has reached half of either limit.
     pub const fn is_half_full(&self, now_ms: u64) -> bool {
         self.changes >= self.limit / 2
             || now_ms.saturating_sub(self.oldest_ms) >= CHANGE_LOG_BOUNDS.age_ms / 2

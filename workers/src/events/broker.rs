@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use super::address::{BrokerKind, Server};
 use super::target::{Message, POST_DEADLINE, PostOutcome, Refusal, Target};
 
-/// What a broker's client needs.
+/// The settings of a broker's client.
 pub(super) struct Settings {
     pub(super) kind: BrokerKind,
     pub(super) servers: Vec<Server>,

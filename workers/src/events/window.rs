@@ -31,7 +31,7 @@ pub(super) struct Event {
     pub(super) name: &'static str,
     /// The bucket's name.
     pub(super) bucket_name: String,
-    /// What is posted.
+    /// The message to post.
     pub(super) message: Message,
     /// When the change happened.
     pub(super) at_ms: u64,

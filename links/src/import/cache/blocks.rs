@@ -238,7 +238,7 @@ enum Turn {
     Ahead(Slot),
 }
 
-/// What a lookup found for its first block.
+/// The result of a lookup for its first block.
 enum Found {
     /// That block and perhaps some of the next, with their padding.
     Blocks(Vec<Bytes>),

@@ -57,7 +57,7 @@ pub struct Miss {
 /// The activity of one process in one cache and interval.
 #[derive(Debug, Clone, Default)]
 pub struct CacheReport {
-    /// What it adds to the counters.
+    /// The increments of the cache's counters.
     pub counts: CacheCounts,
     /// The latest failure.
     pub error: Option<String>,

@@ -39,7 +39,7 @@ struct State {
     max_begun_bytes: u64,
 }
 
-/// What a copy holds while it runs.
+/// The slot and the reserved space of a running copy.
 pub(super) struct Permit<'r> {
     room: &'r Room,
     growth_bytes: u64,
