@@ -95,7 +95,7 @@ def test_a_user_gets_a_validated_policy_and_a_key_and_a_denial_is_explained(stor
     carol.open("browse", bucket=bucket)
     carol.click("Share a")
     carol.confirm({"Valid for": "7 days"})
-    expect(carol.dialog).to_contain_text("(in 24 h), when your access key does")
+    expect(carol.dialog).to_contain_text("(in 24 h), the latest that your key or sign-in allows")
 
     tab.open("explain")
     for label, value in {"Who": "carol", "Action": "DeleteObject", "Bucket": bucket, "Key or prefix": "a"}.items():
