@@ -19,6 +19,8 @@ from calls import (
     warnings_of,
 )
 from lab import ROOT, Serve, fetch
+from lab.directories import OpenLdap, password_of
+from minio.credentials import LdapIdentityProvider
 
 EVERYTHING = {"Action": "*", "Resource": "*"}
 KMS = {"ServerSideEncryption": "aws:kms"}
@@ -245,7 +247,18 @@ def listed_keys():
     return [it + "sub" if it.endswith(("/", ":")) else it for it in keys]
 
 
-def test_every_condition_key_is_supplied_or_reported(store, bucket, user, provider):
+@pytest.fixture
+def directory_key(store):
+    """The session of an administrator from an LDAP directory."""
+    with OpenLdap() as ldap:
+        ldap.add_group("admins", ldap.add_person("ann"))
+        store.admin(f"iam ldap set {ldap.url} {ldap.options(store.folder)} --group admins=admin")
+        key = LdapIdentityProvider(store.s3_url, "ann", password_of("ann")).retrieve()
+        yield key.access_key, key.secret_key, key.session_token
+        store.admin("iam ldap delete")
+
+
+def test_every_condition_key_is_supplied_or_reported(store, bucket, user, provider, directory_key):
     """A Deny on the presence of a key must get a warning, or refuse one of the requests below."""
     tags, root, s3 = [{"Key": "sub", "Value": "x"}], user.iam, user.s3
     root.tag_user(UserName=bucket, Tags=tags)
@@ -259,6 +272,7 @@ def test_every_condition_key_is_supplied_or_reported(store, bucket, user, provid
     root.put_role_policy(RoleName=bucket, PolicyName="own", PolicyDocument=policy(EVERYTHING))
     role = {"RoleArn": role_arn(bucket), "RoleSessionName": "run"}
     person = client(store, "s3", key_of(client(store, "sts").assume_role_with_web_identity(**role, WebIdentityToken=provider.token("job"))))
+    employee = client(store, "s3", key_of(client(store, "sts", directory_key).assume_role(**role)))
     sts, iam, with_headers = (client(store, it, user.key) for it in ["sts", "iam", "s3"])
     headers = {"Referer": "x", "x-holdfast-commit": "async", "x-holdfast-read": "strong"}
     with_headers.meta.events.register("before-call", lambda params, **_: params["headers"].update(headers))
@@ -283,6 +297,7 @@ def test_every_condition_key_is_supplied_or_reported(store, bucket, user, provid
         lambda: status(s3.create_bucket, Bucket=bucket, ObjectOwnership="ObjectWriter", CreateBucketConfiguration={"LocationConstraint": "x"}),
         lambda: fetch(s3.generate_presigned_url("get_object", at))[0],
         lambda: status(person.get_object, **at),
+        lambda: status(employee.get_object, **at),
         lambda: status(sts.assume_role, **role, ExternalId="xx", Tags=tags, TransitiveTagKeys=["sub"]),
         lambda: status(iam.detach_user_policy, UserName="no-such-user", PolicyArn="arn:aws:iam::aws:policy/IAMFullAccess"),
     ]
